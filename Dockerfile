@@ -4,7 +4,7 @@
 #
 #   docker build -t pillion .                      the broker and the connector, one binary
 #   docker build -t pillion-saga --target saga .   the example's services; the argument names one
-#   docker build -t localhost/pillion-testcontainers:0.2.0 --target testcontainers .    a broker for tests
+#   docker build -t localhost/pillion-testcontainers:0.3.0 --target testcontainers .    a broker for tests
 #   docker build --target binaries --output DIR .  no image, only the programs `pillion` and `shop`
 #
 # Add `--build-context programs=DIR` to take `pillion`, or `shop` for the example, from DIR instead of compiling.
@@ -15,6 +15,7 @@
 # Give another command `--config=/etc/pillion/pillion.toml` for the same.
 # The advertised address follows the `=`: --listener INTERNAL://0.0.0.0:9092=pillion:9092
 # Mount a volume at /var/lib/pillion, the data directory. Without one, the topics are lost with the container.
+# A volume for backup.url belongs at /var/backups/pillion.
 # The first two images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the
 # programs, their libraries and CA certificates, but no shell.
 
@@ -72,6 +73,7 @@ FROM scratch AS pillion
 COPY --from=pillion-root /image/pillion/ /
 # A separate COPY, because only a directory that COPY creates gets the given owner.
 COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/pillion
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/backups/pillion
 # The data directories of the common Kafka images, for kafka.environment=true: a new volume takes its owner from here.
 COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/kafka/data
 COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /bitnami/kafka

@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances bench-backups test-s3
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade test-live-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances test-workers test-migration-tools test-year test-patroni bench-recovery bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -107,6 +107,21 @@ bench-replicas: build-bench ## Benchmark a replica set beside three Apache Kafka
 	@$(call with,kafka) python3 tests/benchmarks/replicas.py $(BUILD)/release/pillion $(BENCH) --rounds $(or $(ROUNDS),3) \
 		$(if $(BEFORE),--before $(BEFORE)) $(if $(ONLY),--only $(ONLY))
 
+.PHONY: bench-overhead
+bench-overhead: ## Benchmark the cost to an idle database, and to commits on a shared, slow disk; needs root; ONLY="idle disk", PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@BENCHMARK=overhead.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
+
+.PHONY: bench-slow-disk test-growth
+bench-slow-disk: ## Benchmark latency with 2 ms more per sync, beside Debezium and a LISTEN/NOTIFY relay; ONLY="consumer worker", PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@export BENCHMARK=slow_disk.py; $(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
+
+test-growth: ## Check that memory, files, tables and backups level off over 30 periods; needs root; PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion)
+	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) --without-faults
+
 bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium and Kafka, COPY and plain outbox rows; needs root; ONLY="latency drain timers memory", ROUNDS=3, QUICK=1, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
@@ -115,6 +130,11 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 bench-scaling: ## Measure the cost of ten times the usual connectors, subscriptions, tables and partitions of a transaction; ONLY="tables topics", PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka) python3 -B tests/benchmarks/scaling.py $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
+
+bench-recovery: ## Benchmark a gap of a million rows beside streaming, in 64 MiB; needs root; ROUNDS=3, QUICK=1, PILLION=program, BEFORE=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@python3 -B tests/benchmarks/recovery.py $(or $(PILLION),$(BUILD)/release/pillion) $(if $(BEFORE),--before $(BEFORE)) \
+		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --rows 100000) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-backups: ## Benchmark backup and restore beside cp, in 64 MiB; needs root and 15 GB in TMPDIR; ROUNDS=3, QUICK=1, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
@@ -157,6 +177,7 @@ fuzz: ## Fuzz the parsers of external input, one minute each; needs g++; FUZZ_SE
 trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jaeger, both built with Go
 	$(CARGO) build --package pillion --package pillion-saga --bins
 	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
+	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
 
 outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java, SQLAlchemy, Django, Prisma; ONLY=go
 	$(CARGO) build --package pillion --package pillion-outbox-example
@@ -164,9 +185,22 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
+test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, which fetches their drivers; ONLY=go
+	$(CARGO) build --package pillion
+	$(CARGO) test --package pillion-tests --test subscriptions -- --ignored workers::the_$(ONLY)
+
+test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/migration-tools/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(ONLY)
+
 test-upgrade: ## Start this build on the data directories, databases and replica sets of earlier releases; needs pg_resetwal
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- releases
+
+test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PILLION=program
+	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY))
 
 release-data: ## Write this release's data directory, node and replica set for upgrade tests; run it once, before tagging
 	$(CARGO) build --package pillion
@@ -192,7 +226,16 @@ test-balances: test-needs ## Check subscriptions and scheduled events under seed
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
 	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
 		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
-		--nocapture $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
+		--nocapture --skip year:: $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
+
+test-year: test-needs ## Put one deployment through a seeded year of lost slots, failovers, upgrades and restores; SEEDS=0..10, JOBS=1, EVENTS=DropSlot,Upgrade, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..10)" JOBS="$(JOBS)" EVENTS="$(EVENTS)" PILLION="$(abspath $(PILLION))" \
+		$(CARGO) test --package pillion-tests --test balances -- --nocapture year::
+
+test-patroni: test-needs ## Install Patroni and etcd, and test a restart, two switchovers and a failover; needs micromamba; VERSIONS="15 18", PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/patroni/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(VERSIONS),--versions $(VERSIONS))
 
 test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba installs; RCLONE=program uses another
 	@test -n "$(RCLONE)" -o -x $(BUILD)/rclone/bin/rclone || micromamba create --quiet --yes --prefix $(abspath $(BUILD))/rclone --channel conda-forge rclone
@@ -207,6 +250,10 @@ cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker
 from-debezium: ## Migrate from a running Debezium to pillion and back, under load
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+outbox-differential: ## Compare an outbox's records with Debezium's under each converter, and replace the recording
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/debezium/converters.py $(or $(PILLION),$(BUILD)/debug/pillion) --record
 
 capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion

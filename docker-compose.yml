@@ -17,6 +17,12 @@
 #   export BROKER=kafka:9092 COMPOSE_PROFILES=kafka
 #   docker compose up --build --wait
 #
+# To lose the broker's volume, and see it restore itself after half a minute (history and loyalty store their own offsets, so
+# they may miss events until you run them with --rebuild):
+#
+#   docker compose kill pillion && docker compose rm -f pillion && docker volume rm pillion_pillion
+#   docker compose up --wait pillion
+#
 # To add Prometheus at http://localhost:9090: docker compose --profile metrics up --build --wait
 #
 # To run only a broker with TLS, SCRAM and ACLs on 127.0.0.1:9093, and its console on https://localhost:9183:
@@ -41,6 +47,10 @@
 # The images pillion and pillion-saga are built here, so they are never pulled from a registry.
 
 name: pillion
+
+# A release build runs in 64m. The demo profile's program alone is larger, and counts towards the limit unless the host has
+# cached it, so with less memory pillion stalls while it rereads its own code.
+x-memory: &memory 256m
 
 x-probe: &probe
   interval: 1s
@@ -90,8 +100,8 @@ x-member: &member
   image: pillion:${PILLION_BUILD_PROFILE:-demo}
   pull_policy: never
   profiles: [replicas]
-  mem_limit: 64m
-  command: [run, --auto-init, --set=on.error=dead-letter, --set=on.failure=pause]
+  mem_limit: *memory
+  command: [run, --auto-init, --set=on.error=dead-letter, --set=on.failure=pause, --set=on.gap=recover, --set=outbox.retention.ms=7d]
   depends_on:
     ticker-db: { condition: service_healthy }
   healthcheck:
@@ -150,10 +160,11 @@ services:
     volumes:
       - ./deploy/compose/pillion.toml:/etc/pillion.toml:ro
       - pillion:/var/lib/pillion
+      - backups:/var/backups/pillion
     ports:
       - 127.0.0.1:${KAFKA_PORT:-9092}:19092
       - 127.0.0.1:${PILLION_PORT:-9180}:9180
-    mem_limit: 64m
+    mem_limit: *memory
     depends_on:
       customer-db: { condition: service_healthy }
       order-db: { condition: service_healthy }
@@ -297,7 +308,7 @@ services:
     pull_policy: never
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     profiles: [secure]
-    mem_limit: 64m
+    mem_limit: *memory
     command: [security, init, /var/lib/pillion/security, --host=127.0.0.1, --host=secure, --port=9093, --if-not-exists]
     volumes:
       - secure:/var/lib/pillion
@@ -307,7 +318,7 @@ services:
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
     pull_policy: never
     profiles: [secure]
-    mem_limit: 64m
+    mem_limit: *memory
     command:
       - broker
       - --config=/var/lib/pillion/security/server.properties
@@ -403,7 +414,7 @@ services:
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
     pull_policy: never
     profiles: [tools]
-    mem_limit: 64m
+    mem_limit: *memory
     command: [consume, outbox.event.tick, --read-committed, --wait]
     environment: { PILLION_BOOTSTRAP: "member-1:9092,member-2:9092,member-3:9092" }
 
@@ -459,6 +470,7 @@ services:
 
 volumes:
   pillion:
+  backups:
   secure:
   member-1:
   member-2:

@@ -52,7 +52,7 @@ def archive(release: Release) -> Files:
     documents = ("LICENSE", "README.md", "CHANGELOG.md", "UPGRADING.md")
     files = {"pillion": release.program} | {name: read(name) for name in documents}
     files |= {"shop": release.shop} if release.shop else {}
-    files |= inside("share/man", release.manuals)
+    files |= inside("share/man/man1", release.manuals) | manual()
     files |= {f"share/pillion.{shell}": script for shell, script in release.completions.items()}
     name = f"pillion-{release.version}-{release.platform.machine}-{release.platform.system}"
     return {f"{name}.tar.gz": tar(release, inside(name, files))}
@@ -76,7 +76,9 @@ def deb(release: Release) -> Files:
         "etc/pillion/pillion.toml": read("deploy/systemd/pillion.toml"),
         "usr/share/doc/pillion/README.md": read("README.md"),
         "usr/share/doc/pillion/copyright": read("deploy/debian/copyright"),
+        "usr/share/doc/pillion/examples/unattended.toml": read("deploy/systemd/unattended.toml"),
     }
+    files |= inside("usr/share/doc/pillion", manual())
     files |= {f"usr/share/{path}.gz": gzip.compress(data, mtime=0) for path, data in compressed.items()}
     files |= {f"usr/share/{COMPLETIONS[shell]}": script for shell, script in release.completions.items()}
     control = {name: read(f"deploy/debian/{name}.sh") for name in ("postinst", "prerm", "postrm")}
@@ -109,6 +111,7 @@ def wheel(release: Release) -> Files:
     name, tags = f"pillion-{release.version}", release.platform.wheel_tags()
     files = {f"pillion/{file}": read(f"packages/python/pillion/{file}") for file in ("__init__.py", "pytest_plugin.py")}
     files |= {"pillion/py.typed": b"", "pillion/supervise.sh": read("packages/supervise.sh")}
+    files |= inside("pillion", manual())
     files[f"{name}.data/scripts/pillion"] = release.program
     metadata = fields(
         ("Metadata-Version", "2.4"),
@@ -157,7 +160,7 @@ def npm(release: Release) -> Files:
         suffixes = ("linux-x64", "linux-arm64", "darwin-x64", "darwin-arm64")
         main["optionalDependencies"] = {f"{name}-{suffix}": release.version for suffix in suffixes}
     launcher = {file: read(f"packages/npm/{file}") for file in ("index.js", "index.d.ts", "pillion.sh")}
-    launcher |= {"supervise.sh": read("packages/supervise.sh"), "README.md": read("README.md")}
+    launcher |= {"supervise.sh": read("packages/supervise.sh"), "README.md": read("README.md")} | manual()
 
     def package(name: str, specific: dict[str, object], files: Files) -> Files:
         common = {"name": name, "version": release.version, "description": SUMMARY, "license": "Apache-2.0"}
@@ -166,6 +169,13 @@ def npm(release: Release) -> Files:
         return {f"{name.lstrip('@').replace('/', '-')}-{release.version}.tgz": tar(release, inside("package", files))}
 
     return package(name, main, launcher) | package(f"{name}-{system}-{cpu}", native, {"bin/pillion": release.program})
+
+
+def manual() -> Files:
+    """The pages that the README and error messages refer to, and the files that those tell the reader to copy."""
+    workers = ("examples/workers/[Ww]orker.*", "examples/workers/*.py", "examples/sql-saga/events.py")
+    patterns = ("docs/**/*.*", "deploy/mirror.properties", *workers)
+    return {str(path.relative_to(ROOT)): path.read_bytes() for one in patterns for path in sorted(ROOT.glob(one))}
 
 
 def read(path: str) -> bytes:

@@ -20,6 +20,8 @@ pub struct BackupConfig {
     pub slot_bytes_max: u64,
     /// Whether a restored directory takes the place of the original.
     pub resumes: bool,
+    /// Whether a single node restores the newest backup into its empty data directory.
+    pub restores_if_empty: bool,
     pub(crate) allows_instance_credentials: bool,
 }
 
@@ -40,6 +42,8 @@ static SETTINGS: Table<BackupConfig> = Table::new(|| vec![
         "the most WAL that PostgreSQL retains so that a restore loses no event; 0 retains none"),
     Row::new("backup.credentials", choice(&[("environment", false), ("instance", true)]), "environment", field!(allows_instance_credentials),
         "the source of S3 keys: the AWS_* variables, or also the instance's or container's metadata service"),
+    Row::new("backup.restore", choice(&[("never", false), ("if-empty", true)]), "never", field!(restores_if_empty),
+        "whether a single node with an empty data directory restores the newest backup and resumes, once the original has stopped"),
     Row::new("resume.after.restore", exact_boolean(), "false", field!(resumes),
         "whether a restored directory replaces the original: it rewinds the slots, and starts connectors, subscriptions and backups; use it once"),
 ]);
@@ -57,6 +61,7 @@ impl Default for BackupConfig {
             retention: Duration::ZERO,
             slot_bytes_max: 0,
             resumes: false,
+            restores_if_empty: false,
             allows_instance_credentials: false,
         })
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
@@ -61,7 +61,11 @@ impl Destination {
     }
 
     /// The client, and the prefix of all objects. It sends no request.
-    pub(crate) fn client(&self, allows_instance: bool) -> Result<(Arc<dyn ObjectStore>, Path), String> {
+    pub(crate) fn client(
+        &self,
+        allows_instance: bool,
+        sends_checksums: bool,
+    ) -> Result<(Arc<dyn ObjectStore>, Path), String> {
         match self {
             Self::Directory(path) => {
                 // object_store does not accept `..`.
@@ -74,6 +78,9 @@ impl Destination {
                 let mut builder = from_environment()?.with_bucket_name(bucket);
                 for (key, value) in [(Key::S3Endpoint, endpoint), (Key::Region, region)] {
                     builder = value.iter().fold(builder, |builder, value| builder.with_config(key, value));
+                }
+                if sends_checksums {
+                    builder = builder.with_checksum_algorithm(Checksum::SHA256);
                 }
                 Ok((s3(builder, allows_instance)?, prefix.clone()))
             }

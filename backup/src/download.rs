@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -9,7 +11,7 @@ use pillion_broker::internal::backup::Restore;
 use tokio::task::spawn_blocking;
 
 use crate::Progress;
-use crate::chunk::ChunkId;
+use crate::chunk::{ChunkId, layout};
 use crate::error::{BackupError, Result};
 use crate::history::Entry;
 use crate::manifest::{Line, Manifest};
@@ -17,8 +19,9 @@ use crate::store::Store;
 
 /// Each request holds a chunk before and after decompression.
 const REQUESTS_MAX: usize = 6;
-/// The time for which a chunk is retried. It is long because a failed restore starts again from the beginning.
+/// The time for which a restore retries a chunk.
 const RETRY_TIME: Duration = Duration::from_secs(600);
+const VERIFY_RETRY_TIME: Duration = Duration::from_secs(15);
 /// The most problems that are listed for one backup.
 const PROBLEMS_MAX: usize = 100;
 
@@ -27,10 +30,12 @@ pub async fn restore(
     store: &Store,
     entry: &Entry,
     manifest: &Manifest,
+    directory: &Path,
     target: &mut Restore,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let (mut contents, mut done, mut log) = (download(store, entry, manifest.chunks()), 0, String::new());
+    let chunks = manifest.chunks().zip(places(manifest, directory).map(Some));
+    let (mut contents, mut done, mut log) = (download(store, entry, chunks, RETRY_TIME), 0, String::new());
     for line in manifest.lines() {
         match line? {
             Line::Log { directory, topic_id, start, end, .. } => {
@@ -75,7 +80,7 @@ impl Verifier {
         let mut unread = manifest.chunks().collect::<io::Result<Vec<_>>>()?;
         unread.retain(|(id, _)| !self.valid.contains(id));
         let (total, mut done, mut problems) = (unread.iter().map(|(_, bytes)| bytes).sum(), 0, Vec::new());
-        let mut contents = download(store, entry, unread.into_iter().map(Ok));
+        let mut contents = download(store, entry, unread.into_iter().map(|it| (Ok(it), None)), VERIFY_RETRY_TIME);
         while let Some(content) = contents.next().await.filter(|_| problems.len() < PROBLEMS_MAX) {
             match content {
                 Ok((id, content)) => {
@@ -90,24 +95,63 @@ impl Verifier {
     }
 }
 
+/// The position of a chunk in a data directory, where an interrupted restore may have written it.
+struct Place {
+    segment: PathBuf,
+    position: u64,
+}
+
+impl Place {
+    fn read(&self, id: ChunkId, bytes: u64) -> Option<Vec<u8>> {
+        let (file, mut content) = (std::fs::File::open(&self.segment).ok()?, vec![0; bytes as usize]);
+        file.read_exact_at(&mut content, self.position).ok()?;
+        (ChunkId::of(&content) == id).then_some(content)
+    }
+}
+
+/// The place of each of [`Manifest::chunks`].
+fn places(manifest: &Manifest, root: &Path) -> impl Iterator<Item = Place> {
+    let mut log = String::new();
+    manifest.lines().map_while(io::Result::ok).flat_map(move |line| match line {
+        Line::Log { directory, .. } => {
+            log = directory;
+            Vec::new()
+        }
+        Line::Segment { base_offset, bytes, .. } => {
+            let segment = Restore::segment_path(root, &log, base_offset);
+            layout(bytes).map(|range| Place { segment: segment.clone(), position: range.start }).collect()
+        }
+    })
+}
+
 /// The verified contents of chunks, in order.
 fn download(
     store: &Store,
     entry: &Entry,
-    chunks: impl Iterator<Item = io::Result<(ChunkId, u64)>>,
+    chunks: impl Iterator<Item = (io::Result<(ChunkId, u64)>, Option<Place>)>,
+    retry_time: Duration,
 ) -> impl Stream<Item = Result<(ChunkId, Vec<u8>)>> + Unpin {
-    let start = move |chunk: io::Result<(ChunkId, u64)>| async move {
+    let start = move |(chunk, place): (io::Result<(ChunkId, u64)>, Option<Place>)| async move {
         let (id, bytes) = chunk?;
-        Ok((id, tokio::spawn(read(store.clone(), id.key(&entry.history), id, bytes as usize)).await??))
+        if let Some(content) = spawn_blocking(move || place?.read(id, bytes)).await? {
+            return Ok((id, content));
+        }
+        Ok((id, tokio::spawn(read(store.clone(), id.key(&entry.history), id, bytes as usize, retry_time)).await??))
     };
     stream::iter(chunks).map(start).buffered(REQUESTS_MAX)
 }
 
-async fn read(store: Store, key: String, id: ChunkId, bytes: usize) -> Result<Vec<u8>> {
+pub(crate) async fn read(
+    store: Store,
+    key: String,
+    id: ChunkId,
+    bytes: usize,
+    retry_time: Duration,
+) -> Result<Vec<u8>> {
     let started = Instant::now();
     let compressed = loop {
         match store.get(&key, zstd::zstd_safe::compress_bound(bytes) as u64).await {
-            Err(error @ BackupError::Store { is_transient: true, .. }) if started.elapsed() < RETRY_TIME => {
+            Err(error @ BackupError::Store { is_transient: true, .. }) if started.elapsed() < retry_time => {
                 tracing::warn!("{error}; trying again");
                 tokio::time::sleep(started.elapsed().clamp(Duration::from_secs(1), Duration::from_secs(20))).await;
             }

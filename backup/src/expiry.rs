@@ -44,6 +44,34 @@ pub(crate) async fn expire(store: &Store, history: &mut History, retention: Dura
     Ok(true)
 }
 
+/// Expires the histories that `own` continues, except those that release 0.2.0 began. A history's last backup expires
+/// like any other: once a later backup is older than `retention`.
+pub async fn expire_ancestors(store: &Store, all: &[History], own: &str, retention: Duration) -> Result<()> {
+    let Some(own) = all.iter().find(|it| it.id == own) else { return Ok(()) };
+    let cutoff_ms = now_ms() - retention.as_millis() as i64;
+    for mut ancestor in Vec::from_iter(all.iter().filter(|it| own.continues(it) && it.ancestors.is_some()).cloned()) {
+        let later = Vec::from_iter(all.iter().filter(|it| it.continues(&ancestor)).filter_map(|it| it.backups.first()));
+        let Some(successor) = later.into_iter().rfind(|first| first.time_ms <= cutoff_ms) else {
+            if expire(store, &mut ancestor, retention).await? {
+                sweep(store, &ancestor, retention, std::iter::empty()).await?;
+            }
+            continue;
+        };
+        successor.manifest(store).await?;
+        // The manifests go last, because nothing finds a history without them.
+        let backups = std::mem::take(&mut ancestor.backups);
+        ancestor.modified_ms = i64::MAX;
+        if sweep(store, &ancestor, retention, std::iter::empty()).await? {
+            for entry in backups {
+                store.delete(&entry.key()).await?;
+            }
+            store.remove_directory(&ancestor.id).await?;
+            tracing::info!(history = ancestor.id, "backup history has expired");
+        }
+    }
+    Ok(())
+}
+
 /// A Bloom filter of 2 MiB. A false positive only delays a deletion, because each sweep uses other bytes of the ids.
 struct Referenced {
     bits: Vec<u8>,

@@ -3,8 +3,10 @@
 //! ```text
 //! <url>/<history>/chunks/<SHA-256>             a piece of a segment, compressed with zstd
 //! <url>/<history>/manifests/<number>-<time>    one complete backup; written after its chunks
+//! <url>/heartbeat                              changes while a broker runs
 //! ```
-//! A *history* is the sequence of one broker's backups. A broker writes and deletes only in its own.
+//! A *history* is the sequence of one broker's backups. A broker writes only in its own, and also expires those that it was
+//! restored from.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -14,8 +16,11 @@ mod destination;
 mod download;
 mod error;
 mod expiry;
+mod heartbeat;
 mod history;
 mod manifest;
+mod memory;
+mod pacing;
 mod segment;
 mod store;
 mod upload;
@@ -24,10 +29,14 @@ pub use config::{BackupConfig, backup_settings};
 pub use destination::Destination;
 pub use download::{Verifier, restore};
 pub use error::BackupError;
-pub use history::{Entry, History, Selection, histories};
+pub use expiry::expire_ancestors;
+pub use heartbeat::Heartbeat;
+pub use history::{Ancestor, Entry, History, Selection, fork, histories};
 pub use manifest::{FORMAT_VERSION, Header, Manifest};
+pub use memory::{MEMORY_BYTES, Reservation};
+pub use pacing::Pacing;
 pub use store::Store;
-pub use upload::{MEMORY_BYTES, Uploader};
+pub use upload::Uploader;
 
 /// Receives the number of bytes that are done, and their total.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk::{ChunkId, layout};
 use crate::error::{BackupError, Result};
+use crate::history::Ancestor;
 use crate::store::Store;
 
 /// The version of the format that this release writes.
@@ -36,6 +37,14 @@ pub struct Header {
     pub uploaded_bytes: u64,
     /// The connectors' copies of their replication slots.
     pub slots: Vec<serde_json::Value>,
+    /// The names of the connectors that published to this broker.
+    #[serde(default)]
+    pub connectors: Vec<String>,
+    /// A notice for each connector whose later events are not retained in the WAL.
+    #[serde(default)]
+    pub uncovered: Vec<String>,
+    /// The histories that this one continues, its parent first. `None` if release 0.2.0 began it.
+    pub ancestors: Option<Vec<Ancestor>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -102,6 +111,11 @@ impl Manifest {
         let exists = self.lines().any(is_it);
         self.skipped.extend(exists.then(|| partition.to_owned()));
         exists
+    }
+
+    /// Whether no partition is skipped.
+    pub fn is_whole(&self) -> bool {
+        self.skipped.is_empty()
     }
 
     /// The lines after the header.

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +32,9 @@ pub(crate) struct Listed {
 #[derive(Clone)]
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
+    /// The client for uploads, once the server has asked for checksums.
+    checksummed: Arc<OnceLock<Arc<dyn ObjectStore>>>,
+    allows_instance: bool,
     root: Path,
     destination: Arc<Destination>,
 }
@@ -49,8 +52,15 @@ impl Store {
             reason,
             is_transient: false,
         };
-        let (objects, root) = destination.client(config.allows_instance_credentials).map_err(failed)?;
-        Ok(Some(Self { objects, root, destination: Arc::new(destination.clone()) }))
+        let allows_instance = config.allows_instance_credentials;
+        let (objects, root) = destination.client(allows_instance, false).map_err(failed)?;
+        Ok(Some(Self {
+            objects,
+            checksummed: Arc::default(),
+            allows_instance,
+            root,
+            destination: Arc::new(destination.clone()),
+        }))
     }
 
     /// The destination.
@@ -85,8 +95,29 @@ impl Store {
         self.request("clean", key, async { Ok(spawn_blocking(remove).await?) }).await
     }
 
+    /// Removes a history's directories. One with a stray file stays.
+    pub(crate) async fn remove_directory(&self, history: &str) -> Result<()> {
+        let Destination::Directory(root) = self.destination() else { return Ok(()) };
+        let paths = ["chunks", "manifests", ""].map(|name| root.join(history).join(name));
+        let remove = move || drop(paths.map(std::fs::remove_dir));
+        self.request("delete", history, async { Ok(spawn_blocking(remove).await?) }).await
+    }
+
+    /// Object Lock requires a checksum, which some compatible servers reject, so one is sent only after a refusal.
     pub(crate) async fn put(&self, key: &str, content: Vec<u8>) -> Result<()> {
-        self.request("write", key, self.objects.put(&self.path(key), content.into())).await.map(drop)
+        let (path, content) = (self.path(key), Bytes::from(content));
+        let writing = async {
+            let outcome = self.checksummed.get().unwrap_or(&self.objects).put(&path, content.clone().into()).await;
+            if outcome.as_ref().err().and_then(response).and_then(RetryError::status).is_some_and(|it| it == 400)
+                && let Ok((client, _)) = self.destination.client(self.allows_instance, true)
+                && client.put(&path, content.into()).await.is_ok()
+            {
+                self.checksummed.get_or_init(|| client);
+                return Ok(());
+            }
+            outcome.map(drop)
+        };
+        self.request("write", key, writing).await
     }
 
     /// Reads an object, and stops after `bytes_max`. It requests no range, because some servers ignore one that ends
@@ -213,22 +244,40 @@ fn is_absent(error: &Error) -> bool {
     matches!(error, Error::NotFound { .. })
 }
 
-/// The cause of a failed request. Only the code of an S3 error is used, because its body repeats the access key.
+/// The cause of a failed request. The rest of an S3 error's body is not used, because it repeats the access key.
 pub(crate) fn reason(error: &Error) -> String {
     let response = response(error);
     let Some(status) = response.and_then(RetryError::status) else {
         let cause = causes::chain(error).last().map(ToString::to_string).unwrap_or_default();
         return cause.replace("UnknownIssuer", "its CA is unknown; name the CA's certificate in SSL_CERT_FILE");
     };
-    let code = response.and_then(|it| it.body()?.split_once("<Code>")?.1.split_once('<')).map(|(code, _)| code);
-    let code = code.filter(|code| code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let element = |tag: &str| Some(response?.body()?.split_once(tag)?.1.split_once('<')?.0);
+    let code =
+        element("<Code>").filter(|code| code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let message = element("<Message>").map(|text| format!(": {}", without_keys(text))).unwrap_or_default();
     let fix = match (status.as_u16(), code) {
         (_, Some("RequestTimeTooSkewed")) => "; check this machine's clock",
         (_, Some("AuthorizationHeaderMalformed")) => "; check the region",
         (_, Some("InvalidObjectState")) => "; restore the objects from their archive storage class",
-        (401 | 403, _) => "; check the S3 keys, and that they may list, read, write and delete there",
+        (401 | 403, _) => {
+            "; check the S3 keys, and that they may list, read, write and delete there. New keys need a restart"
+        }
         (_, Some("NoSuchBucket")) => "; check that the bucket exists",
         _ => "",
     };
-    format!("the server responded with {status}{}{fix}", code.map(|code| format!(" ({code})")).unwrap_or_default())
+    format!(
+        "the server responded with {status}{}{message}{fix}",
+        code.map(|code| format!(" ({code})")).unwrap_or_default()
+    )
+}
+
+/// Shortens a server's message, and masks the configured keys and any word that resembles a role's.
+fn without_keys(message: &str) -> String {
+    let keys = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(std::env::var);
+    let is_key = |word: &str| {
+        keys.iter().flatten().map(|key| key.trim()).any(|key| !key.is_empty() && word.contains(key))
+            || word.split(|it: char| !it.is_ascii_alphanumeric()).any(|run| run.len() >= 16)
+    };
+    let words = message.trim_end_matches('.').split_whitespace().map(|word| if is_key(word) { "***" } else { word });
+    Vec::from_iter(words.take(60)).join(" ").chars().filter(|it| !it.is_control()).take(400).collect()
 }

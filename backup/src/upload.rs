@@ -12,18 +12,22 @@ use crate::chunk::{CHUNK_BYTES, ChunkId, layout};
 use crate::error::{BackupError, Result};
 use crate::history::{Entry, History};
 use crate::manifest::{self, Header, Line};
+use crate::memory::{IN_FLIGHT_BYTES, Reservation};
+use crate::pacing::Pacing;
 use crate::segment::{BatchCheck, ChunkReader};
 use crate::store::{Listed, Store};
-use crate::{Progress, expiry};
+use crate::{Progress, download, expiry};
 
-const IN_FLIGHT_BYTES: usize = 2 * CHUNK_BYTES as usize;
 const REQUESTS_MAX: usize = 8;
-/// The buffers of an upload: the requests in flight, and one chunk before and after compression.
-pub const MEMORY_BYTES: usize = IN_FLIGHT_BYTES + 2 * CHUNK_BYTES as usize;
 /// The interval at which the destination is searched for chunks that something else has deleted.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
 /// A sweep reads every manifest, so it runs only this often within the retention time, but at least daily.
 const SWEEPS_PER_RETENTION: u32 = 24;
+/// Each backup reads chunks back until it has reached either limit.
+const READ_BACK_CHUNKS: usize = 16;
+const READ_BACK_BYTES: u64 = 1 << 20;
+/// The longest pause after a paced write.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 const DAY: Duration = Duration::from_secs(86_400);
 const SWEEP_AFTER_FAILURE: Duration = Duration::from_secs(600);
 
@@ -49,15 +53,45 @@ pub struct Uploader {
     /// Whether the destination may have chunks that `segments` lacks, as it does after a start.
     may_have_chunks: bool,
     uploaded_bytes: u64,
+    /// The last chunk that was read back. They are read in the order of their ids, from a random one.
+    read_back: ChunkId,
+    /// Set while a chunk that exists may still be unreadable.
+    overwrites: bool,
     audited: Instant,
     swept: Option<Instant>,
+    memory: Reservation,
+    pacing: Pacing,
 }
 
 impl Uploader {
     /// An uploader that knows no chunk yet.
     pub fn new(store: Store, history: String) -> Self {
         let (segments, audited) = (HashMap::new(), Instant::now());
-        Self { store, history, segments, last: None, may_have_chunks: true, uploaded_bytes: 0, audited, swept: None }
+        let read_back = ChunkId::of(&crate::now_ms().to_be_bytes());
+        Self {
+            store,
+            history,
+            segments,
+            read_back,
+            overwrites: false,
+            last: None,
+            may_have_chunks: true,
+            uploaded_bytes: 0,
+            audited,
+            swept: None,
+            memory: Reservation::default(),
+            pacing: Pacing::default(),
+        }
+    }
+
+    /// Limits the next backups. While they are paced, each write is followed by a pause of the same length.
+    pub fn limit(&mut self, memory: Reservation, pacing: Pacing) {
+        (self.memory, self.pacing) = (memory, pacing);
+    }
+
+    /// A warning if the list of chunks has outgrown its memory.
+    pub fn memory_shortage(&self) -> Option<String> {
+        self.memory.shortage(list_bytes(self.segments.values().map(|segment| segment.bytes)))
     }
 
     /// The id of its history.
@@ -65,13 +99,50 @@ impl Uploader {
         &self.history
     }
 
-    /// Starts a backup. If there is any doubt, or `audits` is set, it forgets the segments with a missing or truncated chunk.
-    pub async fn begin(&mut self, history: &History, audits: bool) -> Result<()> {
+    /// Starts a backup, and forgets the segments with a lost chunk, so that they are uploaded again. It lists all chunks
+    /// if there is any doubt or `audits` is set. Returns a warning if the last backup could not have been restored.
+    pub async fn begin(&mut self, history: &History, audits: bool) -> Result<Option<String>> {
         let is_continuous = self.last.take().is_some_and(|last| history.backups.last() == Some(&last));
         self.store.create_directory(&self.history).await?;
-        if self.segments.is_empty() || is_continuous && !audits && self.audited.elapsed() < AUDIT_INTERVAL {
-            return Ok(());
+        let mut damage = if is_continuous { self.read_back().await? } else { None };
+        let is_due = !is_continuous || audits || damage.is_some() || self.audited.elapsed() >= AUDIT_INTERVAL;
+        if is_due && !self.segments.is_empty() && self.audit().await? && is_continuous {
+            damage.get_or_insert_with(|| "chunks were deleted or truncated".to_owned());
         }
+        Ok(damage.map(|damage| {
+            format!(
+                "stored data was unreadable, and is uploaded again: {damage}. Remove any rule that expires or archives \
+                 objects, and run `pillion backup verify --all`"
+            )
+        }))
+    }
+
+    /// Reads the next few chunks, and returns the error of an unreadable one.
+    async fn read_back(&mut self) -> Result<Option<String>> {
+        let (mut total, mut damage) = (0, None);
+        for _ in 0..self.chunks().take(READ_BACK_CHUNKS).count() {
+            let chunks = self.segments.values().flat_map(|it| it.chunks.iter().zip(layout(it.bytes)));
+            let next = chunks.min_by_key(|((id, _), _)| (id.0 <= self.read_back.0, id.0));
+            let Some((&(id, _), range)) = next else { break };
+            let bytes = range.end - range.start;
+            self.read_back = id;
+            match download::read(self.store.clone(), id.key(&self.history), id, bytes as usize, Duration::ZERO).await {
+                Ok(_) => total += bytes,
+                Err(error @ BackupError::Store { is_transient: true, .. }) => return Err(error),
+                Err(error) => {
+                    self.segments.retain(|_, segment| segment.chunks.iter().all(|(other, _)| *other != id));
+                    (self.overwrites, damage) = (true, Some(error.to_string()));
+                }
+            }
+            if total >= READ_BACK_BYTES {
+                break;
+            }
+        }
+        Ok(damage)
+    }
+
+    /// Returns whether the listing lacks a chunk, or has a truncated one.
+    async fn audit(&mut self) -> Result<bool> {
         let stored = self.segments.values().flat_map(|segment| &segment.chunks);
         let mut missing: HashMap<&ChunkId, u32> = stored.map(|(id, size)| (id, *size)).collect();
         let found = |object: Listed| {
@@ -82,20 +153,14 @@ impl Uploader {
             }
         };
         self.store.list(&format!("{}/chunks", self.history), found).await?;
-        if is_continuous && !missing.is_empty() {
-            let chunks = missing.len();
-            tracing::warn!(
-                chunks,
-                "backup chunks were deleted or changed, and are uploaded again; remove any rule that expires them"
-            );
-        }
+        let has_lost = !missing.is_empty();
         let lost = self.segments.iter().filter(|(_, it)| it.chunks.iter().any(|(id, _)| missing.contains_key(id)));
         for identity in lost.map(|(identity, _)| *identity).collect::<Vec<_>>() {
             self.segments.remove(&identity);
             self.may_have_chunks = true;
         }
         self.audited = Instant::now();
-        Ok(())
+        Ok(has_lost)
     }
 
     /// Uploads what a preview has, apart from the ends that are still growing, so that the cut is held only briefly.
@@ -115,6 +180,7 @@ impl Uploader {
         // A proxy or a wrong endpoint may acknowledge what it does not store.
         entry.header(&self.store).await?;
         (self.last, self.may_have_chunks, self.uploaded_bytes) = (Some(entry.clone()), false, 0);
+        self.overwrites = false;
         Ok(())
     }
 
@@ -168,8 +234,10 @@ impl Uploader {
             }
         }
         drop(earlier);
-        let permits = Arc::new(Semaphore::new(IN_FLIGHT_BYTES));
-        let mut transfer = Transfer { cut, reader: None, requests: JoinSet::new(), permits, progress, done: 0, total };
+        let sizes = cut.logs.iter().flat_map(|log| &log.segments).map(|segment| segment.bytes);
+        let permits = Arc::new(Semaphore::new(self.memory.in_flight_bytes(list_bytes(sizes))));
+        let mut transfer =
+            Transfer { cut, is_preview, reader: None, requests: JoinSet::new(), permits, progress, done: 0, total };
         for (log, segment, bytes) in work {
             match self.upload_segment(&mut transfer, log, segment, bytes).await {
                 // Nothing holds a preview's segments. The cut reports an error that lasts.
@@ -209,7 +277,8 @@ impl Uploader {
             })?;
             let size = compressed.as_ref().map(|it| it.len() as u32).or(stored.map(|(_, size)| size));
             if let Some(compressed) = compressed {
-                transfer.send(self.store.clone(), id.key(&self.history), compressed, self.may_have_chunks).await;
+                let may_exist = self.may_have_chunks && !self.overwrites;
+                transfer.send(self.store.clone(), id.key(&self.history), compressed, may_exist).await;
             }
             while let Some(bytes) = transfer.requests.try_join_next() {
                 self.uploaded_bytes += bytes??;
@@ -220,12 +289,26 @@ impl Uploader {
                 known.check = reader.check;
             }
             transfer.done += length;
+            if self.pacing.applies(transfer.is_preview) {
+                let started = Instant::now();
+                let bytes = transfer.requests.join_next().await.transpose()?.transpose()?.unwrap_or_default();
+                self.uploaded_bytes += bytes;
+                if bytes > 0 {
+                    tracing::debug!(bytes, "pausing after a backup's write");
+                    tokio::time::sleep(started.elapsed().min(PAUSE_MAX)).await;
+                }
+            }
             (transfer.progress)(transfer.done, transfer.total);
         }
         known.chunks.shrink_to_fit();
         transfer.reader = Some(reader);
         Ok(())
     }
+}
+
+/// The memory for remembering the chunks of segments with these sizes.
+fn list_bytes(sizes: impl Iterator<Item = u64>) -> usize {
+    sizes.map(|bytes| size_of::<(u64, Uploaded)>() + layout(bytes).count() * size_of::<(ChunkId, u32)>()).sum()
 }
 
 fn full_chunks(bytes: u64) -> u64 {
@@ -235,6 +318,7 @@ fn full_chunks(bytes: u64) -> u64 {
 /// One pass over a cut. Its buffers are freed between backups.
 struct Transfer<'a> {
     cut: &'a Cut,
+    is_preview: bool,
     reader: Option<ChunkReader>,
     /// Each returns the number of bytes that it has stored.
     requests: JoinSet<Result<u64>>,

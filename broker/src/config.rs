@@ -144,6 +144,10 @@ pub struct BrokerConfig {
     pub(crate) memory_budget: BudgetSetting,
     /// The part of the budget that backups take.
     pub(crate) reserved_memory_bytes: u64,
+    /// Set while a restored directory is on hold.
+    pub(crate) deletes_nothing: bool,
+    /// Set if clients of the original may still be running.
+    pub(crate) follows_restore: bool,
     /// `max.partitions`; `None` (-1) derives it from the memory budget.
     pub(crate) partitions_max: Option<usize>,
     /// `log.journal.bytes`; `None` (-1) derives it from the volume's size.
@@ -202,6 +206,8 @@ impl BrokerConfig {
             span_slow: Duration::ZERO,
             memory_budget: BudgetSetting::Auto,
             reserved_memory_bytes: 0,
+            deletes_nothing: false,
+            follows_restore: false,
             partitions_max: None,
             journal_bytes: None,
             delete_topics: false,

@@ -58,13 +58,23 @@ pub mod internal {
     pub use crate::config::{broker_settings, group_settings, topic_settings};
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
+    pub use crate::server::member::handle::share_verdict;
+    pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{InFlight, Position, in_flight, log_ranges, positions};
+    pub use crate::server::observer::visibility::DeniedTopics;
+    pub use crate::server::start::log_start_warnings;
+
+    /// The ledger of lost records in a data directory.
+    pub mod losses {
+        pub use crate::server::observer::losses::{directory, list, record_expired};
+        pub use crate::storage::losses::{Loss, LossKind, dismiss, read};
+    }
 
     /// Consistent cuts of a running broker, and their restoration.
     pub mod backup {
         pub use crate::server::backup::cut::{BackupSource, Cut, CutError, CutLog, CutSegment, PendingCut, source};
-        pub use crate::server::backup::reserve_memory;
         pub use crate::server::backup::restore::{Restore, RestoreError};
+        pub use crate::server::backup::{delete_nothing, disconnect_clients, follow_restore, reserve_memory};
     }
 }

@@ -5,6 +5,7 @@ mod alterations;
 pub(crate) mod cluster;
 mod deletion;
 mod internal_topics;
+pub(crate) mod rejoining;
 mod replica;
 mod share_upkeep;
 
@@ -38,6 +39,7 @@ use crate::storage::log::{Log, LogConfig, LogError};
 pub(crate) use admission::{TopicAdmission, TopicRefusal};
 use cluster::ClusterHandle;
 use deletion::{Leftovers, StaleCheckpoints};
+use rejoining::Rejoining;
 
 /// The broker, as handlers see it.
 pub(crate) struct BrokerState {
@@ -57,6 +59,8 @@ pub(crate) struct BrokerState {
     pub(crate) partitions: Arc<PartitionShared>,
     /// Consumer groups and their committed offsets.
     pub(crate) groups: Arc<GroupCoordinator>,
+    /// `None` unless this start follows a restore.
+    pub(crate) rejoining: Option<Arc<Rejoining>>,
     /// Share groups' progress in each partition.
     pub(crate) shares: ShareCoordinator,
     /// The settings of single groups.
@@ -179,6 +183,7 @@ impl BrokerState {
         let ignores_case = matches!(partitions.disk().length_of(&config.data_directory.join(".LOCK")), Ok(Some(_)));
         Self {
             ignores_case,
+            rejoining: config.follows_restore.then(|| Rejoining::new(std::time::Instant::now()).into()),
             authentication: Authentication::new(limits.credential_bytes),
             config,
             settings: Settings::new(settings),

@@ -18,12 +18,14 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod admin;
+mod backoff;
 mod backup;
 mod capture;
 mod catalog;
 pub mod checks;
 mod config;
 mod connector;
+mod inventory;
 pub mod outbox;
 mod postgres;
 mod preflight;
@@ -37,6 +39,8 @@ mod setup;
 mod source;
 mod status;
 mod subscription;
+mod terms;
+mod trace_default;
 
 pub use admin::snapshot::{SnapshotRequest, SnapshotRequestError, SnapshotRequested, request_snapshot};
 pub use capture::CaptureOptions;
@@ -63,18 +67,41 @@ pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
     pub use crate::admin::doctor::activity::{Activity, activity, blocking_row};
     pub use crate::admin::prune::retention::{PruneReport, outbox_retention, prune_expired, prune_on_request};
-    pub use crate::admin::republish::republish_row;
+    pub use crate::admin::republish::{republish_row, republishes_older};
+    pub use crate::admin::skipped_rows::skipped_rows;
     pub use crate::admin::snapshot::request_resync;
+    pub use crate::backoff::Backoff;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
-    pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, tolerate_migrations};
+    pub use crate::config::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
+    pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, schedule_table, tolerate_migrations};
+    pub use crate::connector::renaming::{former_connector, introduce, mark_slot_as_named};
+    pub use crate::postgres::log_url_warnings;
+    pub use crate::progress::gap::Gap;
     pub use crate::schedule::inspect_schedule;
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
+    pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness};
     pub use crate::setup::split_at_slot;
-    pub use crate::status::{ScheduleStatus, clear_pause, prune_error, schedule_status, set_prune_error};
+    pub use crate::status::contexts::{UnreadableContexts, unreadable_contexts};
+    pub use crate::status::{Flow, Obstacle, accepted_gap, dismiss_gap, flow, keyless_table};
+    pub use crate::status::{
+        ScheduleStatus, clear_pause, prune_error, schedule_status, schedule_tables, set_prune_error,
+    };
+    pub use crate::terms::Terms;
+    pub use crate::trace_default::trace_default_statement;
 
     /// Copies of a connector's slot, for backups of the broker.
     pub mod backup {
         pub use crate::backup::*;
+    }
+
+    /// The further privileges of `pillion setup`.
+    pub mod grants {
+        pub use crate::admin::grants::*;
+    }
+
+    /// Pillion's slots and tables in a database.
+    pub mod inventory {
+        pub use crate::inventory::*;
     }
 
     /// Dead letters of connectors and share groups, and their states.
@@ -86,6 +113,11 @@ pub mod internal {
     pub mod lookup {
         pub use crate::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
         pub use crate::registry::{fetch_schema, writes_avro_to};
+    }
+
+    /// Filling a gap from the outbox table.
+    pub mod recovery {
+        pub use crate::connector::recovery::{Plan, RecoveryError, plan, recover};
     }
 
     /// Delivery of topics into a PostgreSQL table.

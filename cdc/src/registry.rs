@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use pillion_tls::internal::{Trust, Verifier};
+use pillion_tls::internal::{Store, Trust, Verifier};
+use pillion_tls::{Source, TrustStore};
 use pillion_trace_context::http_client;
 use pillion_trace_context::internal::TlsFailure;
 use ring::digest::{SHA256, digest};
@@ -103,6 +104,11 @@ impl Registry {
         }
         self.ids.insert(key, id);
         Ok(id)
+    }
+
+    /// Returns the id of `schema` under `subject`. It registers nothing.
+    pub(crate) async fn find(&mut self, subject: &str, schema: &str) -> Result<u32, RegistryError> {
+        self.ask_any_server(subject, schema, false).await
     }
 
     /// Checks that a server responds and lets this user read `subject`, which need not exist. It registers nothing.
@@ -210,6 +216,7 @@ fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
     let trust = match ca_file {
         // A PEM error may quote the file, which may contain a private key.
         Some(path) if path.is_file() => {
+            Store::Trusted(TrustStore::new(Source::file("the schema registry's trust store", path))).register();
             let certificates = CertificateDer::pem_file_iter(path);
             let certificates = certificates.map_err(|error| format!("{}: {error}", path.display()))?;
             match Trust::of_certificates(certificates.map_while(Result::ok).collect()) {

@@ -10,13 +10,21 @@ use tokio::sync::watch;
 
 use crate::postgres::Lsn;
 use crate::progress::Reached;
+use crate::progress::anchor::SharedAnchor;
+use crate::progress::gap::SharedGap;
+use crate::progress::keys::KeyedTables;
 use crate::progress::mark::SharedMark;
 
+pub(crate) mod contexts;
+mod flow;
+mod gap;
 mod schedule;
 mod stream;
 mod tables;
 
-pub use schedule::{ScheduleStatus, schedule_status};
+pub use flow::{Flow, Obstacle, flow};
+pub use gap::{accepted_gap, dismiss_gap};
+pub use schedule::{ScheduleStatus, schedule_status, schedule_tables};
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use tables::TableCounters;
 pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
@@ -60,8 +68,8 @@ pub struct Snapshot {
     pub commits: u64,
     /// When the last published transaction was committed, in milliseconds since the Unix epoch; 0 before the first.
     pub last_commit_time_ms: i64,
-    /// When the oldest transaction was committed that was received and is not published, in milliseconds since the Unix
-    /// epoch; 0 when there is none.
+    /// The commit time of the oldest unpublished transaction, in milliseconds since the Unix epoch; 0 when there is none.
+    /// For changes that PostgreSQL has not sent yet, it is the time at which the server was first seen to have them.
     pub pending_commit_time_ms: i64,
     /// The id of the last row published, as text.
     pub last_event_id: Option<Bytes>,
@@ -79,7 +87,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// How far behind publishing is at `now_ms` (milliseconds since the Unix epoch), in milliseconds: the time since
-    /// the oldest transaction was committed that was received and is not published; 0 when there is none.
+    /// [`pending_commit_time_ms`](Self::pending_commit_time_ms); 0 when there is none.
     pub fn lag_ms(&self, now_ms: i64) -> i64 {
         if self.pending_commit_time_ms == 0 { 0 } else { (now_ms - self.pending_commit_time_ms).max(0) }
     }
@@ -119,12 +127,17 @@ struct Shared {
     sessions: AtomicU64,
     last_error_time_ms: AtomicI64,
     unexpanded_payloads: AtomicU64,
+    unreadable_contexts: Mutex<contexts::UnreadableContexts>,
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
+    keys: Mutex<KeyedTables>,
     mark: SharedMark,
+    gap: SharedGap,
+    anchor: SharedAnchor,
+    source: flow::SourcePosition,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
     schedule: schedule::Schedule,
@@ -155,6 +168,10 @@ impl Status {
             (state, last_error) = (State::Stopped, last_error.or(Some(pause.reason)));
         }
         let lag_bytes = if confirmed_lsn == Lsn::ZERO { 0 } else { server_lsn.bytes_since(confirmed_lsn) };
+        let pending_commit_time_ms = match shared.pending_commit_time_ms.load(Ordering::Relaxed) {
+            0 if state != State::Standby => shared.source.lagging_since_ms().unwrap_or(0),
+            received => received,
+        };
         Snapshot {
             state,
             confirmed_lsn,
@@ -165,7 +182,7 @@ impl Status {
             transactions: shared.transactions.load(Ordering::Relaxed),
             commits: shared.commits.load(Ordering::Relaxed),
             last_commit_time_ms: shared.last_commit_time_ms.load(Ordering::Relaxed),
-            pending_commit_time_ms: shared.pending_commit_time_ms.load(Ordering::Relaxed),
+            pending_commit_time_ms,
             last_event_id: shared.last_event_id.lock().clone(),
             rows_skipped: shared.rows_skipped.load(Ordering::Relaxed),
             dead_letters: shared.dead_letters.load(Ordering::Relaxed),
@@ -220,6 +237,22 @@ impl Status {
         &self.shared.mark
     }
 
+    pub(crate) fn anchor(&self) -> &SharedAnchor {
+        &self.shared.anchor
+    }
+
+    pub(crate) fn gap(&self) -> &SharedGap {
+        &self.shared.gap
+    }
+
+    pub(crate) fn keys(&self) -> &Mutex<KeyedTables> {
+        &self.shared.keys
+    }
+
+    pub(crate) fn source(&self) -> &flow::SourcePosition {
+        &self.shared.source
+    }
+
     pub(crate) fn start_stage(&self) -> StartStage {
         *self.shared.start_stage.lock()
     }
@@ -262,8 +295,9 @@ impl Status {
         self.set_resumed();
         self.set_slot_lost(false);
         self.set_pending(0);
+        self.source().clear();
         self.set_retained(0);
-        self.set_schedule(None);
+        self.set_schedule(Vec::new());
     }
 
     /// The state of the current attempt, which [`snapshot`](Self::snapshot) hides while the connector is paused.
@@ -335,6 +369,11 @@ impl Status {
 /// The reason why the last attempt to apply `outbox.retention.ms` failed.
 pub fn prune_error(status: &Status) -> Option<String> {
     status.shared.prune_error.lock().clone()
+}
+
+/// An outbox table whose rows were published without a key, because it lacks the default key column.
+pub fn keyless_table(status: &Status) -> Option<String> {
+    status.keys().lock().keyless.clone()
 }
 
 /// Sets the result of [`prune_error`].

@@ -37,7 +37,7 @@ function find([name = "", ...rest], query) {
   if (name === "topic" && one != null && rest[1] === "message") return ["topics", message(one, rest[2], rest[3], settings)];
   if (name === "topic" && one != null) return ["topics", messages(one, query, settings)];
   if (name === "timeline" && one) return ["", timeline(one, settings)];
-  if (name === "groups") return ["groups", groups(query)];
+  if (name === "groups") return ["groups", groups(query, settings)];
   if (name === "group" && one != null) return ["groups", group(one, settings)];
   if (name === "connectors") return ["connectors", connectors()];
   if (name === "connector" && one != null) return ["connectors", connector(one, settings)];
@@ -86,6 +86,7 @@ function route() {
     else anchor.removeAttribute("aria-current");
   }
   main.replaceChildren(view.element);
+  if (settings.user && ["overview", "topics", "groups"].includes(name)) main.append(h("p", { class: "soft" }, "Only the topics and groups that the ACLs let you describe are shown."));
   main.dataset.state = "loading";
   window.scrollTo(0, 0);
   tick();
@@ -144,8 +145,9 @@ async function look() {
   const { ready: isReady, reasons } = await response.json();
   // A process that has just started or restarted may have other parts.
   if (isReady && ["no", ""].includes(ready.dataset.state)) fetchJson("api/overview").then(showNavigation, () => {});
-  ready.dataset.state = isReady ? "yes" : "no";
-  setText(ready, isReady ? "Ready" : `Not ready: ${reasons[0].part}`);
+  const [state, label] = response.headers.get("x-pillion-problems") === "critical" ? ["critical", "Critical problem"] : ["yes", "Ready"];
+  ready.dataset.state = isReady ? state : "no";
+  setText(ready, isReady ? label : `Not ready: ${reasons[0].part}`);
   ready.title = isReady ? "" : reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
 }
 

@@ -26,7 +26,7 @@ export function broker() {
   let seen = null;
   const filter = () => {
     const wanted = search.value.toLowerCase();
-    settings.update((seen?.configs ?? []).filter((one) => one.name.includes(wanted)));
+    settings.update((seen?.configs ?? []).filter((one) => one.name.includes(wanted)), seen?.configs.length === 0 && "The settings require the DescribeConfigs permission on the cluster.");
   };
   search.addEventListener("input", filter);
   const element = h("div", {}, heading("Broker"), tiles.element,
@@ -44,7 +44,7 @@ export function broker() {
     ]));
     apis.update([...(own?.apis ?? [])].sort((one, other) => other.count - one.count));
     filter();
-    warnings.update(seen.warnings);
+    warnings.update(seen.warnings, seen.warningsHidden && "Seeing the log requires the Alter permission on the cluster, and that no ACL denies you a topic.");
     if (seen.process) {
       tiles.set("Memory", bytes(seen.process.residentBytes), `${count(seen.process.threads)} threads`);
       tiles.set("Uptime", duration((Date.now() - seen.process.startedMs) / 1000));

@@ -115,14 +115,14 @@ function capturedTables(connector) {
   const staleTables = h("div", {}, warning, staleTable.element);
   const element = h("section", { class: "captured", hidden: true }, staleTables, h("h2", {}, "Captured tables"), table.element, more);
   async function update() {
-    const { total, stale, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
+    const { total, stale, hidden, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
     element.hidden = false;
     staleTables.hidden = stale === 0;
     setText(warning, `The records of ${several(stale, "table")} may differ from the database.`);
     staleTable.update(tables.filter((one) => one.stale));
     table.update(tables);
-    more.hidden = total <= tables.length;
-    setText(more, `Showing ${count(tables.length)} of ${several(total, "table")}.`);
+    more.hidden = total + hidden <= tables.length;
+    setText(more, `Showing ${count(tables.length)} of ${several(total + hidden, "table")}.${hidden ? ` The ACLs hide ${count(hidden)}.` : ""}`);
   }
   return { element, update };
 }

@@ -12,7 +12,9 @@ export function deadLetters(scope, settings) {
   const [status, total] = [h("span", { role: "status" }), h("span")];
   let topic;
   const actions = (one) => h("div", { class: "actions" },
-    one.fields && button("Replay", () => replay(one)), one.state === "dismissed" ? null : button("Dismiss", () => dismiss(one)));
+    one.fields && button("Replay", () => replay(one)),
+    scope.topic && one.connector ? link(`Replay in ${one.connector}`, "connector", one.connector) : null,
+    one.state === "dismissed" ? null : button("Dismiss", () => dismiss(one)));
   const table = new Table([
     { title: "State", class: "nowrap", node: (one) => tag(one.state ?? "unknown", TONES[one.state]) },
     { title: "Time", class: "nowrap optional", text: (one) => time(one.timestampMs) },
@@ -56,7 +58,8 @@ export function deadLetters(scope, settings) {
     topic = seen.topic;
     const more = seen.total > seen.letters.length ? ` Showing ${seen.letters.length}; pillion dead-letter list shows all.` : "";
     setText(total, seen.total ? seen.warning ?? `${count(seen.open)} of ${count(seen.total)} open.${more}` : "");
-    table.update(seen.letters, `There are no dead letters in ${topic}.`);
+    if (seen.others) total.append(" ", link(`Letters of other connectors: ${count(seen.others)}`, "topic", topic, "dead-letters"));
+    table.update(seen.letters, seen.others ? "This connector has no dead letters." : `There are no dead letters in ${topic}.`);
   }
   return { element, update: () => update().catch((error) => table.update([], `The dead letters cannot be read: ${error.message}`)) };
 }

@@ -26,7 +26,7 @@ function nextRecord({ topic, partition, committed, startOffset, start, lag }) {
   return h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${start == null ? count(offset) : "none"} →`);
 }
 
-export function groups(query) {
+export function groups(query, settings) {
   let [skip, asked] = [0, 0];
   const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Search groups", "aria-label": "Search groups", autocomplete: "off" });
   const total = h("span", { class: "soft" });
@@ -49,7 +49,7 @@ export function groups(query) {
     const mine = ++asked;
     const seen = await fetchJson("api/groups", { search: search.value, skip, limit: PAGE });
     if (mine !== asked) return;
-    const none = search.value ? `No group matches “${search.value}”.` : ["There are no consumer groups yet. A group is created when a consumer joins it: ", h("code", {}, "pillion consume TOPIC --group shop")];
+    const none = search.value ? `No group matches “${search.value}”.` : settings.user ? "There is no group that you may describe." : ["There are no consumer groups yet. A group is created when a consumer joins it: ", h("code", {}, "pillion consume TOPIC --group shop")];
     table.update(seen.groups, none);
     setText(total, several(seen.total, "group"));
     more.update(skip, seen.groups.length, seen.total);

@@ -4,6 +4,7 @@ import { Chart, rates } from "./chart.js";
 import { Table, Tiles, h, heading, leaderLink, link, nameLink, setChildren, tag } from "./dom.js";
 import { between, bytes, count, duration, quantile, rate, several, stateOf } from "./format.js";
 import { isAbandoned } from "./groups.js";
+import { showProblems } from "./problems.js";
 import { fetchJson } from "./server.js";
 import { subscriptionTable } from "./subscriptions.js";
 
@@ -11,6 +12,7 @@ const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Dis
 
 export function overview() {
   const tiles = new Tiles(titles);
+  const problems = h("section", { "aria-label": "Problems" });
   const notices = h("div");
   const records = new Chart("Records in", ["Records/s"], rate);
   const traffic = new Chart("Throughput", ["In", "Out"], (value) => (value == null ? "–" : `${bytes(value)}/s`), 1024);
@@ -27,7 +29,7 @@ export function overview() {
   const backups = new Tiles(["Last backup", "Backup size", "WAL kept for restore"]);
   const backedUp = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Backups"), backups.element);
   const walHeading = h("div", {}, wal.element);
-  const element = h("div", {}, heading("Overview"), notices, tiles.element,
+  const element = h("div", {}, heading("Overview"), problems, notices, tiles.element,
     h("div", { class: "charts pairs" }, records.element, traffic.element, behind.element, walHeading),
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Consumer groups by lag"), groups.element),
@@ -41,8 +43,8 @@ export function overview() {
       samples = await fetchJson("api/history");
       sampled = Date.now();
     }
-    notices.replaceChildren(...seen.readiness.reasons.filter(({ part }) => !part.startsWith("subscription ")).map((reason) =>
-      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...damaged(seen), ...problems(seen), ...following(seen));
+    showProblems(problems, seen);
+    notices.replaceChildren(...starting(seen), ...following(seen));
     show(tiles, seen, before ?? earlier(seen, samples));
     before = seen;
     // The last hour in steps of ten seconds, then what this page saw itself.
@@ -67,17 +69,16 @@ export function overview() {
 
 function showBackups(tiles, backups, nowMs) {
   const age = nowMs - backups.newestMs;
-  tiles.set("Last backup", backups.newestMs ? `${duration(age / 1000)} ago` : "none", backups.destination ?? "", age > 3 * backups.intervalMs ? "warn" : "");
+  tiles.set("Last backup", backups.newestMs ? `${duration(age / 1000)} ago` : "none", backups.destination ?? "");
   tiles.set("Backup size", bytes(backups.bytes), `${bytes(backups.uploadedBytes)} uploaded since startup`);
   const wal = Object.entries(backups.wal);
   const gaps = wal.filter(([, one]) => !one.coversNewest).map(([name]) => name).join(", ");
   tiles.set("WAL kept for restore", wal.length ? bytes(Math.max(...wal.map(([, one]) => one.bytes))) : "none", gaps && `incomplete for ${gaps}`, gaps && "warn");
 }
 
-function problems({ connectors, subscriptions, backups }) {
-  const of = (kind, name, texts = []) => texts.map((text) => h("p", { class: "notice bad" }, link(`${kind} ${name}`, kind.toLowerCase(), name), `: ${text}`));
-  return [...connectors.flatMap((one) => of("Connector", one.name, one.schedule?.problems)), ...subscriptions.flatMap((one) => of("Subscription", one.name, one.problems)),
-    ...(backups?.problems ?? []).map((text) => h("p", { class: "notice bad" }, `Backups: ${text}`))];
+// A part that is starting is not ready, but has no problem yet.
+function starting({ problems, readiness }) {
+  return problems.length ? [] : readiness.reasons.map(({ part, reason }) => h("p", { class: "notice" }, `Not ready: ${part}: ${reason}`));
 }
 
 function following({ isFollower, leaderHost }) {
@@ -95,21 +96,8 @@ export function connectorTable() {
     { title: "Published", class: "number optional", text: (one) => count(one.published) },
     { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
     { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
-    { title: "Dead letters", class: "number optional", text: (one) => count(one.openDeadLetters) },
+    { title: "Dead letters", class: "number", text: (one) => count(one.openDeadLetters) },
   ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --postgres URL --auto-init"), " starts one for an outbox; add ", h("code", {}, "--capture tables --table NAME"), " to capture an ordinary table."] });
-}
-
-function offline(broker) {
-  if (!broker?.offlinePartitions) return [];
-  return [h("p", { class: "notice bad" }, `${count(broker.offlinePartitions)} of ${count(broker.partitions)} partitions are offline. Check the disk and the broker's log, then restart the broker.`)];
-}
-
-function damaged({ broker, hasReplicaSet }) {
-  const fix = hasReplicaSet ? "They are copied again once another member has them intact." : "Restore them from a backup, or delete the records up to the damage.";
-  const notices = [];
-  if (broker?.damagedPartitions) notices.push(h("p", { class: "notice bad" }, `Partitions with damaged batches: ${count(broker.damagedPartitions)}. The broker's log names the files. ${fix}`));
-  if (broker?.healedRanges) notices.push(h("p", { class: "notice" }, `Damaged ranges that were copied again from another member: ${count(broker.healedRanges)}. Check the disk.`));
-  return notices;
 }
 
 function sampleOf({ nowMs, broker, connectors, process }) {
@@ -146,7 +134,7 @@ function show(tiles, seen, before) {
     tiles.set("Topics, incl. internal", count(broker.topics), several(broker.partitions, "partition"));
     tiles.set("Log size", bytes(broker.logBytes), `${bytes(broker.unsyncedBytes)} unsynced`);
     const { disk } = broker;
-    if (disk) tiles.set("Disk free", bytes(disk.freeBytes), `of ${bytes(disk.totalBytes)}`, disk.freeBytes < disk.freeBytesMin * 2 ? "warn" : "");
+    if (disk) tiles.set("Disk free", bytes(disk.freeBytes), `of ${bytes(disk.totalBytes)}`);
   }
   if (process) {
     tiles.set("Memory", bytes(process.residentBytes), `${several(process.openFiles, "file")} open`);

@@ -35,7 +35,8 @@ export function replicas() {
     const waiting = set.waitingFor.length > 0 && `Waiting for nodes ${set.waitingFor.join(", ")}, which may have acknowledged records that the others lack.`;
     const weaker = set.members.filter((one) => one.missingSecuritySettings.length > 0)
       .map((one) => `Node ${one.nodeId} is not elected, because it lacks security settings of the leader: ${one.missingSecuritySettings.join(", ")}.`);
-    notices.replaceChildren(...[blocked, waiting, ...weaker, set.arbiterProblem, set.logFailure].filter(Boolean).map((text) => h("p", { class: "notice bad" }, text)));
+    const alone = set.members.length === 1 && "Only one member has joined, so the records have no second copy.";
+    notices.replaceChildren(...[alone, blocked, waiting, ...weaker, set.arbiterProblem, set.logFailure].filter(Boolean).map((text) => h("p", { class: "notice bad" }, text)));
     const inSync = set.members.filter((one) => one.isInSync && !one.isSilent).length;
     tiles.set("Leader", set.leader == null ? "none" : `Node ${set.leader}`, `of ${set.name}`, set.leader == null ? "bad" : "");
     tiles.set("Epoch", count(set.epoch), set.uncleanEpoch == null ? "" : `unclean election in ${set.uncleanEpoch}`);

@@ -48,6 +48,7 @@ export function subscription(name, { allowWrites }) {
       seen.state === "full" && "The table has reached max.pending. New events stay in their topics until workers take some.",
       seen.state === "standby" && "Another process, or the replica set's leader, delivers the events.",
       seen.missingTopics?.length && `These topics do not exist: ${seen.missingTopics.join(", ")}`,
+      seen.hasDeniedTopics && "The topics that an ACL denies you, and their events, are not shown.",
       !seen.failingEvents && "Seeing the events requires the Alter permission on the cluster.",
     ];
     setChildren(problems, [...notices(seen.problems), ...notes.filter(Boolean).map((note) => h("p", { class: "notice" }, note))]);
@@ -60,8 +61,9 @@ export function subscription(name, { allowWrites }) {
     const listed = seen.failingEvents ?? [];
     events.hidden = !seen.failingEvents || seen.pending == null;
     retryAll.hidden = listed.length === 0;
-    failing.update(listed);
-    oldest.update(seen.oldest ? [seen.oldest] : []);
+    const none = seen.hasDeniedTopics && "There is none that you may see.";
+    failing.update(listed, none);
+    oldest.update(seen.oldest ? [seen.oldest] : [], none);
     more.hidden = seen.failing <= listed.length;
     setText(more, `Showing the ${listed.length} with the longest backlogs. For more, run: pillion subscription failing ${name}`);
   }

@@ -37,7 +37,7 @@ function entry(event, settings) {
   const lookup = (name, term) => (term ? h("span", {}, `${name} `, link(h("code", {}, term), "timeline", term)) : null);
   const trace = traceLink(traceId, settings);
   if (trace.href) trace.textContent = "Show spans";
-  const label = labels[kind] && tag(labels[kind] + (state ? `, ${state}` : ""), tones[state] ?? "warn");
+  const label = state === "unverified" ? tag("topic not searched") : labels[kind] && tag(labels[kind] + (state ? `, ${state}` : ""), tones[state] ?? "warn");
   return h("li", { class: "card" },
     h("div", {}, event.timestampMs != null && h("b", {}, time(event.timestampMs)), event.eventType && tag(event.eventType, "event"),
       offset == null ? h("span", {}, source) : link(`${source} ${partition}:${offset}`, "topic", source, "message", partition, offset),

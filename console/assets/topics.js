@@ -71,7 +71,7 @@ export function topics(query, settings) {
       topic.rate = known == null ? null : Math.max(0, records.get(topic.name) - known) / ((now - before.now) / 1000);
     }
     before = { now, records };
-    const none = search.value ? `No topic matches “${search.value}”.` : ["There are no topics yet. Create one with ", h("code", {}, "pillion topic create orders --partitions 3")];
+    const none = search.value ? `No topic matches “${search.value}”.` : settings.user ? "There is no topic that you may describe." : ["There are no topics yet. Create one with ", h("code", {}, "pillion topic create orders --partitions 3")];
     const shown = measure ? seen.topics.sort((one, other) => (measure(other) ?? 0) - (measure(one) ?? 0)).slice(skip, skip + PAGE) : seen.topics;
     const listed = measure ? seen.topics.length : seen.total;
     table.update(shown, none);

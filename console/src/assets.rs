@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 29] = [
+static ASSETS: [Asset; 30] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
@@ -67,6 +67,7 @@ static ASSETS: [Asset; 29] = [
     script!("offsets.js"),
     script!("overview.js"),
     script!("payload.js"),
+    script!("problems.js"),
     script!("produce.js"),
     script!("replicas.js"),
     script!("sagas.js"),

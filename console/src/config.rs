@@ -50,7 +50,7 @@ static SETTINGS: Table<ConsoleConfig> = Table::new(|| vec![
     Row::new(ConsoleConfig::LISTEN, address().or_none("none"), ConsoleConfig::DEFAULT_LISTEN, field!(listen),
         "the address for metrics, health checks and the web console; loopback only by default; if the default port is in use, a free port is chosen"),
     Row::new(ConsoleConfig::ALLOW_WRITES, exact_boolean().verbatim(), "false", field!(allow_writes),
-        "whether the web console may produce records, replay dead letters, create, configure and delete topics, reset offsets and pause connectors"),
+        "whether the web console may produce records, replay dead letters, create, configure and delete topics, reset offsets, pause connectors, and retry or discard events"),
     Row::new(ConsoleConfig::TRACE_URL, text("an http or https URL with {traceId} in it").verbatim().matching(is_trace_url).or_none(""),
         "", field!(trace_url),
         "the link target for trace ids in the web console, such as http://localhost:16686/trace/{traceId}"),

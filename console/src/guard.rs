@@ -63,7 +63,7 @@ pub(crate) struct Guard {
 }
 
 fn is_probe(path: &str) -> bool {
-    matches!(path, "/healthz" | "/readyz")
+    matches!(path, "/healthz" | "/readyz" | "/problemz")
 }
 
 /// The least role for a path. A path that nobody has listed needs the highest.
@@ -87,7 +87,13 @@ impl Guard {
     }
 
     /// Whether a request is let through; else the status and what to do about it.
-    fn check(&self, method: &Method, path: &str, headers: &HeaderMap) -> Result<(), (StatusCode, &'static str)> {
+    fn check(
+        &self,
+        method: &Method,
+        path: &str,
+        headers: &HeaderMap,
+        is_local: bool,
+    ) -> Result<(), (StatusCode, &'static str)> {
         let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let host = text(&HOST).unwrap_or_default();
         let is_read = method == Method::GET || method == Method::HEAD;
@@ -100,7 +106,10 @@ impl Guard {
         if is_read {
             return Ok(());
         }
-        if !self.allow_writes && !is_login {
+        // `pillion dismiss` changes no data, and is the only way to clear a gap. A browser would send an origin.
+        let is_local_dismissal =
+            path == "/api/dismiss" && is_local && AllowedHosts::Loopback.allows(host) && !headers.contains_key(ORIGIN);
+        if !self.allow_writes && !is_login && !is_local_dismissal {
             return Err((
                 StatusCode::FORBIDDEN,
                 "the console is read-only; set ui.allow.writes=true to allow changes\n",
@@ -137,7 +146,7 @@ impl Guard {
     async fn serve(&self, peer: Peer, mut request: Request, next: Next) -> Response {
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let path = uri.path();
-        if let Err(refusal) = self.check(&method, path, request.headers()) {
+        if let Err(refusal) = self.check(&method, path, request.headers(), peer.host.to_canonical().is_loopback()) {
             return refusal.into_response();
         }
         let view = match self.authorize(path, request.headers(), peer).await {
@@ -170,7 +179,7 @@ impl Guard {
             "/api/connectors" | "/api/connector" | "/api/connector/pause" | "/api/connector/resume" => Cost::Connector,
             "/api/overview" | "/api/history" | "/api/broker" | "/api/sagas" | "/api/saga" => Cost::View,
             "/api/traces" | "/api/captured-tables" | "/api/subscriptions" | "/api/subscription" => Cost::View,
-            "/api/share-group" | "/api/replica-set" => Cost::View,
+            "/api/share-group" | "/api/replica-set" | "/api/dismiss" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
             "/api/topics" | "/api/groups" | "/api/topic/groups" if self.watched.broker().is_some() => Cost::View,
             _ if path.starts_with("/api/") => Cost::Search,

@@ -1,4 +1,5 @@
 //! `/healthz`: the process answers. `/readyz`: everything that was started serves; if not, 503 and why not.
+//! `/problemz`: there is no critical problem.
 //!
 //! `/readyz?part=broker` and `?part=connectors` ask for one of the two only. A connector on standby is ready: it is
 //! there to take over, and a rolling update that waited for it would wait for ever. `?part=outbox` asks whether a
@@ -64,6 +65,34 @@ pub(crate) struct Reason {
     pub(crate) reason: String,
 }
 
+/// A state, and the cause, which may name hosts, tables and topics.
+pub(crate) struct Sentence {
+    state: String,
+    cause: Option<String>,
+}
+
+impl Sentence {
+    fn new(state: impl Into<String>, cause: Option<String>) -> Self {
+        Self { state: state.into(), cause }
+    }
+
+    pub(crate) fn full(self) -> String {
+        match self.cause {
+            Some(cause) => format!("{}: {}", self.state, redact::text(&cause)),
+            None => self.state,
+        }
+    }
+}
+
+/// Handles `/problemz`. It needs no login, so it gives no details.
+pub(crate) async fn problems(Extension(watched): Extension<Watched>) -> (StatusCode, &'static str) {
+    if crate::problems::has_passed(&watched) {
+        (StatusCode::OK, "ok\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "pillion is starting or has a critical problem; run `pillion status`\n")
+    }
+}
+
 /// Answers `/healthz`.
 pub(crate) async fn alive() -> &'static str {
     "ok\n"
@@ -73,7 +102,9 @@ pub(crate) async fn alive() -> &'static str {
 pub(crate) async fn ready(Extension(watched): Extension<Watched>, Query(asked): Query<Asked>) -> Response {
     let readiness = readiness_allowing(&watched, asked.part, asked.allow);
     let status = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(readiness)).into_response()
+    // The console's indicator must not be green beside a critical problem.
+    let verdict = if crate::problems::has_passed(&watched) { "ok" } else { "critical" };
+    (status, [("x-pillion-problems", verdict)], Json(readiness)).into_response()
 }
 
 /// How everything stands, or one part of it.
@@ -85,54 +116,67 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
     // Read first: a part that is registered after this is then either seen below or covered by it.
     let is_starting = watched.is_starting();
     let mut reasons = Vec::new();
+    let mut add = |part: String, mut sentence: Sentence| {
+        sentence.cause = sentence.cause.map(|cause| watched.shown_error(&cause));
+        reasons.push(Reason {
+            part,
+            reason: if watched.permits(Role::Monitor) { sentence.full() } else { sentence.state },
+        });
+    };
     if watched.is_stopping() {
-        reasons.push(Reason { part: "process".to_owned(), reason: "it is shutting down".to_owned() });
+        add("process".to_owned(), Sentence::new("it is shutting down", None));
     }
     if matches!(part, None | Some(Part::Broker)) {
-        reasons.extend(of_broker(watched).into_iter().map(|reason| Reason { part: "broker".to_owned(), reason }));
+        of_broker(watched).into_iter().for_each(|sentence| add("broker".to_owned(), sentence));
     }
     if part != Some(Part::Broker) {
-        let is_member = watched.replica_set().is_some();
-        reasons.extend(watched.connectors().iter().filter_map(|one| of_connector(one, part, allow, is_member)));
+        for connector in watched.connectors() {
+            if let Some(sentence) = of_connector(&connector, part, allow, watched.replica_set().is_some()) {
+                add(format!("connector {}", connector.name), sentence);
+            }
+        }
     }
     if part.is_none() && !watched.has_broker() && watched.connectors().is_empty() {
-        reasons.extend(watched.subscriptions().iter().filter_map(|one| of_subscription(one, allow)));
+        for subscription in watched.subscriptions() {
+            if let Some(sentence) = of_subscription(&subscription, allow) {
+                add(format!("subscription {}", subscription.config.name), sentence);
+            }
+        }
     }
     if matches!(part, None | Some(Part::Connectors)) && watched.backups().is_some_and(|it| it.stops_connectors) {
-        let reason = "connectors and subscriptions wait for --resume-after-restore".to_owned();
-        reasons.push(Reason { part: "process".to_owned(), reason });
+        add("process".to_owned(), Sentence::new("connectors and subscriptions wait for --resume-after-restore", None));
     }
     if is_starting && reasons.is_empty() {
         reasons.push(Reason { part: "process".to_owned(), reason: "it is starting".to_owned() });
     }
-    if !watched.permits(Role::Monitor) {
-        // The error after the colon may name hosts, tables and topics.
-        for Reason { reason, .. } in &mut reasons {
-            reason.truncate(reason.find(": ").unwrap_or(reason.len()));
-        }
-    }
     Readiness { ready: reasons.is_empty(), reasons }
 }
 
-fn of_broker(watched: &Watched) -> Vec<String> {
+fn of_broker(watched: &Watched) -> Vec<Sentence> {
+    if let Some(reason) = watched.empty_directory() {
+        return vec![Sentence::new("its data directory was empty", Some(reason))];
+    }
     match watched.broker() {
         Some(broker) => {
-            let failure = broker.write_failure().map(|error| format!("a write to the data directory failed: {error}"));
-            broker.unready().into_iter().map(sentence).chain(failure).collect()
+            let failure =
+                broker.write_failure().map(|error| Sentence::new("a write to the data directory failed", Some(error)));
+            broker.unready().iter().map(sentence).chain(failure).collect()
         }
-        None if watched.has_broker() => vec!["it is opening its logs".to_owned()],
+        None if watched.has_broker() => vec![Sentence::new("it is opening its logs", None)],
         None => Vec::new(),
     }
 }
 
-fn sentence(reason: Unready) -> String {
+pub(crate) fn sentence(reason: &Unready) -> Sentence {
     match reason {
-        Unready::Stopped => "it has stopped".to_owned(),
-        Unready::Loading(what) => format!("it is loading its {what}"),
-        Unready::DiskFull { free_bytes, free_bytes_min } => format!(
-            "produce requests are rejected: the disk has {free_bytes} bytes free and needs {free_bytes_min} \
-             (log.min.free.bytes); free some space"
-        ),
+        Unready::Stopped => Sentence::new("it has stopped", None),
+        Unready::Loading(what) => Sentence::new(format!("it is loading its {what}"), None),
+        Unready::DiskFull { free_bytes, free_bytes_min } => {
+            let cause = format!(
+                "the disk has {free_bytes} bytes free and needs {free_bytes_min} (log.min.free.bytes); free some space"
+            );
+            Sentence::new("produce requests are rejected", Some(cause))
+        }
     }
 }
 
@@ -141,20 +185,18 @@ fn of_connector(
     part: Option<Part>,
     allow: Option<Allow>,
     is_member: bool,
-) -> Option<Reason> {
+) -> Option<Sentence> {
     let seen = connector.status.snapshot();
-    let name = format!("connector {}", connector.name);
     // A service that runs without the slot would write events that are never published.
     let has_slot = seen.confirmed_lsn > Lsn::ZERO && !connector.status.is_slot_lost();
     let keeps_events = has_slot || connector.config.source_options.mode == SourceMode::Polling;
     if connector.status.suspended_since_ms().is_some() {
-        let reason = "it is paused and has no usable replication slot; resume it in the console".to_owned();
-        return (!keeps_events).then_some(Reason { part: name, reason });
+        let reason = "it is paused and has no usable replication slot; resume it in the console";
+        return (!keeps_events).then(|| Sentence::new(reason, None));
     }
     if let Some(pause) = connector.status.pause() {
         let is_allowed = allow == Some(Allow::Paused) && keeps_events;
-        return (!is_allowed)
-            .then(|| Reason { part: name, reason: format!("it has failed: {}", redact::text(&pause.reason)) });
+        return (!is_allowed).then(|| Sentence::new("it has failed", Some(pause.reason)));
     }
     let state = match seen.state {
         ConnectorState::Standby if is_member && part == Some(Part::Outbox) && !keeps_events => {
@@ -167,14 +209,10 @@ fn of_connector(
         ConnectorState::WaitingForBroker => "it has no connection to its brokers",
         ConnectorState::Stopped => "it has stopped",
     };
-    let reason = match seen.last_error {
-        Some(error) => format!("{state}: {}", redact::text(&error)),
-        None => state.to_owned(),
-    };
-    Some(Reason { part: name, reason })
+    Some(Sentence::new(state, seen.last_error))
 }
 
-fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> Option<Reason> {
+fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> Option<Sentence> {
     let snapshot = subscription.status.snapshot();
     let is_ready = match snapshot.state {
         SubscriptionState::Delivering
@@ -184,12 +222,11 @@ fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> 
         SubscriptionState::Paused => allow == Some(Allow::Paused),
         SubscriptionState::Starting | SubscriptionState::Waiting => false,
     };
-    let cause = snapshot.error.map(|error| format!(": {}", redact::text(&error))).unwrap_or_default();
-    let reason = match snapshot.state {
-        SubscriptionState::Paused => format!("it has failed{cause}"),
-        state => format!("it is {}{cause}", state.name()),
+    let state = match snapshot.state {
+        SubscriptionState::Paused => "it has failed".to_owned(),
+        state => format!("it is {}", state.name()),
     };
-    (!is_ready).then(|| Reason { part: format!("subscription {}", subscription.config.name), reason })
+    (!is_ready).then(|| Sentence::new(state, snapshot.error))
 }
 
 #[cfg(test)]

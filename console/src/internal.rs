@@ -3,15 +3,18 @@
 //! The command also reads the consoles of earlier releases, so a new field needs `#[serde(default)]`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
 use serde::{Deserialize, Serialize};
 
-use crate::Watched;
 pub use crate::api::timeline::{Consumer, Event, Lookup, Timeline};
 pub use crate::config::console_settings;
-pub use crate::watched::{subscription_started, update_backups};
+pub use crate::server::log_start_warnings;
+pub use crate::watched::{show_backups, show_empty_directory, subscription_started};
+
+/// The list of problems.
+pub mod problems {
+    pub use crate::problems::*;
+}
 
 /// A table that a connector captures.
 #[derive(Debug, Clone, Deserialize, Serialize)]
@@ -149,14 +152,4 @@ pub struct BackupWal {
     pub bytes: u64,
     /// Whether it reaches back to the newest backup.
     pub covers_newest: bool,
-}
-
-/// The process's connectors.
-pub fn connectors(watched: &Watched) -> Vec<crate::WatchedConnector> {
-    watched.connectors()
-}
-
-/// The process's subscriptions.
-pub fn subscriptions(watched: &Watched) -> Vec<(Arc<SubscriptionConfig>, SubscriptionStatus)> {
-    watched.subscriptions().into_iter().map(|it| (it.config, it.status)).collect()
 }

@@ -31,6 +31,7 @@ mod memory;
 mod metrics;
 mod open_letters;
 mod options;
+mod problems;
 mod process;
 mod saga_service;
 mod schedule;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pillion_cdc::State;
-use pillion_cdc::internal::{ScheduleStatus, schedule_status};
+use pillion_cdc::internal::{ScheduleStatus, schedule_status, schedule_tables};
 use pillion_trace_context::redact;
 
 use crate::internal::Schedule;
@@ -15,10 +15,19 @@ const OVERDUE: Duration = Duration::from_secs(60);
 
 /// `None` without `schedule.table`, and on a replica set's follower.
 pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option<Schedule> {
-    let ScheduleStatus { table, released, waiting, failed, failures, overdue, error } =
-        schedule_status(&connector.status)?;
+    let ScheduleStatus { table, released, waiting, failed, overdue, error, .. } = schedule_status(&connector.status)?;
     // A connector that does not stream is a standby, or reports its own problem.
-    let error = error.filter(|_| connector.status.snapshot().state == State::Streaming);
+    let is_streaming = connector.status.snapshot().state == State::Streaming;
+    let problems =
+        schedule_tables(&connector.status).into_iter().flat_map(|it| problems(it, is_streaming, watched)).collect();
+    let (table, overdue_seconds, is_blocked) =
+        (table.to_string(), overdue.as_secs_f64(), is_streaming && error.is_some());
+    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked, problems })
+}
+
+fn problems(status: ScheduleStatus, is_streaming: bool, watched: &Watched) -> Vec<String> {
+    let ScheduleStatus { table, failed, failures, overdue, error, .. } = status;
+    let error = if is_streaming { error } else { None };
     let mut problems = Vec::new();
     problems
         .extend(error.as_deref().map(|error| format!("scheduled events are not released: {}", redact::text(error))));
@@ -34,6 +43,5 @@ pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option
              and set their error to NULL, unless it says that they will be retried"
         ));
     }
-    let (table, overdue_seconds) = (table.to_string(), overdue.as_secs_f64());
-    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked: error.is_some(), problems })
+    problems
 }

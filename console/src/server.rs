@@ -13,7 +13,8 @@ use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -127,6 +128,10 @@ impl Console {
         }
         let counting = crate::open_letters::keep_counting(console.watched.clone());
         console.tasks.spawn(console.stop.clone().run_until_cancelled_owned(counting));
+        let inspecting = crate::problems::keep_inspecting(console.watched.clone());
+        console.tasks.spawn(console.stop.clone().run_until_cancelled_owned(inspecting));
+        let checking = crate::problems::keep_checking(console.watched.clone());
+        console.tasks.spawn(console.stop.clone().run_until_cancelled_owned(checking));
         Ok(Some(console))
     }
 
@@ -142,7 +147,7 @@ impl Console {
         let login = self.has_login.then(|| Login::new(&self.watched));
         let without_user = self.view_without_user(self.has_login);
         let clients = Clients::new(without_user.clone(), memory);
-        self.warn_if_exposed(config, options);
+        warn_if_exposed(self.address, config, options, self.has_login, self.certificate.is_some());
         let api = api::routes(&clients, &history, shown(config), memory);
         let mut routes = probe_routes().merge(api).merge(assets::routes());
         if let Some(login) = &login {
@@ -177,21 +182,6 @@ impl Console {
 
     fn view_without_user(&self, is_restricted: bool) -> Watched {
         self.watched.seen_by(if is_restricted { Viewer::Anonymous } else { Viewer::Unrestricted })
-    }
-
-    fn warn_if_exposed(&self, config: &ConsoleConfig, options: &ConsoleOptions) {
-        let address = self.address;
-        if address.ip().is_loopback() {
-            return;
-        }
-        if !self.has_login {
-            let may = if config.allow_writes { "read, produce and delete" } else { "read" };
-            let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
-            let advice = if options.allowed_hosts.is_none() { unset } else { "" };
-            tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
-        } else if self.certificate.is_none() {
-            tracing::warn!(%address, "the console receives passwords without encryption; set ui.ssl.certificate.location, or use a TLS proxy");
-        }
     }
 
     fn url(&self) -> String {
@@ -274,6 +264,34 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
     Ok(Some((listener, address)))
 }
 
+/// Logs the warnings about these settings that a start would log. It binds no address and resolves no name.
+pub fn log_start_warnings(config: &ConsoleConfig, options: &ConsoleOptions, has_login: bool) {
+    let has_tls = !matches!(options.load_certificate(), Ok(None));
+    if let Some(Ok(address)) = shown(config).listen.map(|address| address.parse()) {
+        warn_if_exposed(address, config, options, has_login, has_tls);
+    }
+}
+
+fn warn_if_exposed(
+    address: SocketAddr,
+    config: &ConsoleConfig,
+    options: &ConsoleOptions,
+    has_login: bool,
+    has_tls: bool,
+) {
+    if address.ip().is_loopback() {
+        return;
+    }
+    if !has_login {
+        let may = if config.allow_writes { "read, produce and delete" } else { "read" };
+        let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
+        let advice = if options.allowed_hosts.is_none() { unset } else { "" };
+        tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
+    } else if !has_tls {
+        tracing::warn!(%address, "the console receives passwords without encryption; set ui.ssl.certificate.location, or use a TLS proxy");
+    }
+}
+
 /// The settings as browsers may see them. Warns about those that expose too much.
 fn shown(config: &ConsoleConfig) -> ConsoleConfig {
     let trace_url = config.trace_url.as_deref().map(redact::link);
@@ -287,6 +305,7 @@ fn probe_routes() -> Router {
     Router::new()
         .route("/healthz", get(health::alive))
         .route("/readyz", get(health::ready))
+        .route("/problemz", get(health::problems))
         .route("/metrics", get(metrics::serve))
         .route("/metrics/kafka", get(metrics::kafka_exporter::serve))
 }
@@ -364,7 +383,17 @@ async fn serve(stream: TcpStream, HttpService { router, limits, certificate }: H
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer);
-        router.call(request)
+        let has_body = !request.body().is_end_stream();
+        let response = router.call(request);
+        async move {
+            response.await.map(|mut response| {
+                // A refusal may leave the body unread. Hyper then closes the connection, which the client must not reuse.
+                if has_body && !response.status().is_success() {
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                response
+            })
+        }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);

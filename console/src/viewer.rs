@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use pillion_broker::internal::DeniedTopics;
 use pillion_client::SecurityConfig;
 
 /// What a request may see of the things that have no ACLs of their own. Each role includes the ones before it.
@@ -14,15 +15,17 @@ pub(crate) enum Role {
     User,
     /// With `Describe` on the cluster: totals, their history, metrics and the connectors' state.
     Monitor,
-    /// With `Alter` on the cluster: controls connectors, and sees traces, sagas and log lines, which may hold data of
-    /// any topic. Such a user can grant itself every ACL anyway.
+    /// With `Alter` on the cluster: controls connectors, and handles the events of topics that no ACL denies to it.
+    Operator,
+    /// An operator from whom no denial hides a topic: sees traces, sagas and log lines, which may hold any topic's data.
     Administrator,
 }
 
 impl Role {
     /// The role of a logged-in user with these permissions on the cluster.
-    pub(crate) fn of(may_describe: bool, may_alter: bool) -> Self {
+    pub(crate) fn of(may_describe: bool, may_alter: bool, denied: &DeniedTopics) -> Self {
         match (may_describe, may_alter) {
+            (_, true) if denied.hides(None) => Self::Operator,
             (_, true) => Self::Administrator,
             (true, false) => Self::Monitor,
             (false, false) => Self::User,
@@ -34,7 +37,10 @@ impl Role {
         match self {
             Self::Anonymous | Self::User => "log in first",
             Self::Monitor => "this requires the Describe permission on the cluster; ask an administrator for it",
-            Self::Administrator => "this requires the Alter permission on the cluster; ask an administrator for it",
+            Self::Administrator => {
+                "this requires the Alter permission on the cluster, and that no ACL denies you a topic"
+            }
+            Self::Operator => "this requires the Alter permission on the cluster; ask an administrator for it",
         }
     }
 }
@@ -59,6 +65,7 @@ pub(crate) struct User {
     pub(crate) name: String,
     pub(crate) host: IpAddr,
     pub(crate) role: Role,
+    pub(crate) denied: Arc<DeniedTopics>,
     /// The settings that connect to the cluster as this user.
     pub(crate) security: SecurityConfig,
 }
@@ -73,6 +80,11 @@ impl Viewer {
             Self::Anonymous => Role::Anonymous,
             Self::User(user) => user.role,
         }
+    }
+
+    /// The denials that also apply to data which is not read through the user's client.
+    pub(crate) fn denied(&self) -> Arc<DeniedTopics> {
+        self.user().map(|user| Arc::clone(&user.denied)).unwrap_or_default()
     }
 
     pub(crate) fn user(&self) -> Option<&User> {

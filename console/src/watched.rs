@@ -9,12 +9,15 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use pillion_broker::{BrokerObserver, InternalAccess, ReplicaSet};
+use pillion_cdc::internal::letters::Count;
 use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
 use pillion_cdc::{ConnectorConfig, Status, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
+use tokio::sync::watch;
 
 use crate::internal::Backups;
+use crate::problems::Checks;
 use crate::traces::TraceStore;
 use crate::viewer::{Role, Viewer};
 
@@ -48,6 +51,7 @@ pub struct Cluster {
 #[derive(Clone, Default)]
 pub struct Watched {
     parts: Arc<RwLock<Parts>>,
+    checks: Arc<Checks>,
     viewer: Viewer,
 }
 
@@ -55,13 +59,14 @@ pub struct Watched {
 struct Parts {
     is_starting: bool,
     is_broker_coming: bool,
-    open_letters: BTreeMap<String, u64>,
+    open_letters: BTreeMap<String, Result<Count, String>>,
     is_stopping: bool,
     broker: Option<BrokerObserver>,
     internal_access: Option<InternalAccess>,
     connectors: Vec<WatchedConnector>,
     subscriptions: Vec<WatchedSubscription>,
-    backups: Option<Backups>,
+    backups: Option<watch::Receiver<Backups>>,
+    empty_directory: Option<String>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
     traces: Option<TraceStore>,
@@ -74,20 +79,29 @@ pub fn subscription_started(watched: &Watched, config: Arc<SubscriptionConfig>, 
     watched.parts.write().subscriptions.push(WatchedSubscription { config, status });
 }
 
-/// Changes the state of the backups that the console shows.
-pub fn update_backups(watched: &Watched, change: impl FnOnce(&mut Backups)) {
-    change(watched.parts.write().backups.get_or_insert_default());
+/// Shows the state that the backups publish.
+pub fn show_backups(watched: &Watched, state: watch::Receiver<Backups>) {
+    watched.parts.write().backups = Some(state);
+}
+
+/// Shows or clears the reason why a node that began with an empty data directory is not ready.
+pub fn show_empty_directory(watched: &Watched, reason: Option<String>) {
+    watched.parts.write().empty_directory = reason;
 }
 
 impl Watched {
+    pub(crate) fn empty_directory(&self) -> Option<String> {
+        self.parts.read().empty_directory.clone()
+    }
+
     /// `None` if backups are off, and on a replica set's follower.
     pub(crate) fn backups(&self) -> Option<Backups> {
-        let backups = self.parts.read().backups.clone();
+        let backups = self.parts.read().backups.as_ref().map(|state| state.borrow().clone());
         backups.filter(|_| !self.is_follower())
     }
 
     pub(crate) fn new(is_starting: bool) -> Self {
-        Self { parts: Arc::new(RwLock::new(Parts { is_starting, ..Parts::default() })), viewer: Viewer::default() }
+        Self { parts: Arc::new(RwLock::new(Parts { is_starting, ..Parts::default() })), ..Self::default() }
     }
 
     /// A broker is about to be started.
@@ -135,7 +149,11 @@ impl Watched {
 
     /// The same parts, with the broker and the cluster restricted to a viewer.
     pub(crate) fn seen_by(&self, viewer: Viewer) -> Self {
-        Self { parts: Arc::clone(&self.parts), viewer }
+        Self { parts: Arc::clone(&self.parts), checks: Arc::clone(&self.checks), viewer }
+    }
+
+    pub(crate) fn checks(&self) -> &Checks {
+        &self.checks
     }
 
     pub(crate) fn viewer(&self) -> &Viewer {
@@ -222,12 +240,24 @@ impl Watched {
         self.parts.read().subscriptions.clone()
     }
 
+    /// A connector's or a subscription's error for the viewer. It may name any topic, and quote its events.
+    pub(crate) fn shown_error(&self, error: &str) -> String {
+        if self.viewer.denied().hides(None) {
+            "the cause is hidden because an ACL denies you a topic".to_owned()
+        } else {
+            pillion_trace_context::redact::text(error)
+        }
+    }
+
     /// Whether the viewer may see a captured table's name and numbers. They reveal what its topic's would, so the ACLs
     /// of the broker in this process apply. This locks the topic's partitions.
     pub(crate) fn may_see_table(&self, table: &TableStatus) -> bool {
+        let is_denied = self.viewer.denied().hides(Some(&table.topic));
         match self.viewer.role() {
             Role::Administrator => true,
-            Role::Monitor => !self.has_broker() || self.broker().is_some_and(|own| own.topic(&table.topic).is_some()),
+            Role::Operator if !is_denied => true,
+            Role::Operator | Role::Monitor if !self.has_broker() => !is_denied,
+            Role::Operator | Role::Monitor => self.broker().is_some_and(|own| own.topic(&table.topic).is_some()),
             Role::Anonymous | Role::User => false,
         }
     }
@@ -241,15 +271,19 @@ impl Watched {
         }
     }
 
-    /// The number of open dead letters by topic, where it is known.
-    pub(crate) fn open_letters(&self) -> BTreeMap<String, u64> {
-        self.parts.read().open_letters.clone()
+    /// A connector's dead letters, or the reason why they cannot be counted.
+    pub(crate) fn letters(&self, connector: &str) -> Option<Result<Count, String>> {
+        self.parts.read().open_letters.get(connector).cloned()
     }
 
-    pub(crate) fn set_open_letters(&self, topic: &str, count: Option<u64>) {
+    pub(crate) fn open_letters(&self, connector: &str) -> Option<u64> {
+        Some(self.letters(connector)?.ok()?.open)
+    }
+
+    pub(crate) fn set_letters(&self, connector: &str, count: Option<Result<Count, String>>) {
         let counts = &mut self.parts.write().open_letters;
-        counts.remove(topic);
-        counts.extend(count.map(|count| (topic.to_owned(), count)));
+        counts.remove(connector);
+        counts.extend(count.map(|count| (connector.to_owned(), count)));
     }
 
     pub(crate) fn sagas_url(&self) -> Option<String> {

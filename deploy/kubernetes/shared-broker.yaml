@@ -9,6 +9,9 @@
 #     do echo "--from-literal=$user=$(openssl rand -hex 24)"; done)
 #   kubectl apply -f deploy/kubernetes/shared-broker.yaml
 #
+# To rotate a database password without restarting pillion, give it a URL without one, and add the key `pgpass` with
+# `*:*:*:USER:PASSWORD` to the database's secret.
+#
 # The first four objects need cert-manager. Without it, remove them and create the secret pillion-broker-tls with
 # tls.crt, tls.key and ca.crt. The broker picks up a renewed certificate without a restart.
 #
@@ -86,7 +89,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: broker
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           args:
             - broker
             - --data-dir=/var/lib/pillion
@@ -102,6 +105,12 @@ spec:
             # loopback: kubectl port-forward pillion-broker-0 9180
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=pillion-broker,*.svc,*.svc.cluster.local
+          # With this Secret, pillion takes backups, and a lost volume restores itself:
+          #   kubectl create secret generic pillion-broker-backup --from-literal=PILLION_BACKUP_URL=s3://BUCKET/pillion-broker \
+          #     --from-literal=PILLION_BACKUP_RESTORE=if-empty --from-literal=AWS_REGION=… \
+          #     --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
+          envFrom:
+            - secretRef: { name: pillion-broker-backup, optional: true }
           env:
             - name: ADMIN_PASSWORD
               valueFrom:
@@ -127,7 +136,7 @@ spec:
           startupProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 3600 # long enough for a restore
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
             periodSeconds: 5
@@ -157,7 +166,8 @@ spec:
         resources:
           requests: { storage: 10Gi }
 ---
-# Grants the ACLs, and can be repeated. Until it has run, the connectors retry.
+# Grants the ACLs, and can be repeated. Until it has run, the connectors retry. A connector reads its topic
+# for a recovery, and the dead letters before it prunes.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -175,8 +185,8 @@ spec:
       containers:
         # Add --system-id to keep connectors of different PostgreSQL servers out of each other's progress topics.
         - name: order-connector
-          image: pillion:0.2.0
-          args: [acl, grant, order-connector, --connector, --event-topic=outbox.event.order, --retry, --timeout=2m]
+          image: pillion:0.3.0
+          args: [acl, grant, order-connector, --connector, --event-topic=outbox.event.order, --consume=outbox.event.order, --dead-letters=outbox.dead-letter, --retry, --timeout=2m]
           env: &admin
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
             - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
@@ -193,19 +203,19 @@ spec:
           volumeMounts: &ca
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
         - name: payment-connector
-          image: pillion:0.2.0
-          args: [acl, grant, payment-connector, --connector, --event-topic=outbox.event.payment, --retry, --timeout=2m]
+          image: pillion:0.3.0
+          args: [acl, grant, payment-connector, --connector, --event-topic=outbox.event.payment, --consume=outbox.event.payment, --dead-letters=outbox.dead-letter, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: order
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           args: [acl, grant, order, --consume=outbox.event.payment, --group=order, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: payment
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           args: [acl, grant, payment, --consume=outbox.event.order, --group=payment, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
@@ -237,7 +247,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           restartPolicy: Always
           args:
             - cdc
@@ -245,12 +255,16 @@ spec:
             - --slot=order
             - --set=on.error=dead-letter
             - --set=on.failure=pause
+            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
+            - --set=on.gap=recover
+            - --set=outbox.retention.ms=7d
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=localhost
           env:
             - name: PILLION_POSTGRES
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
+            - { name: PGPASSFILE, value: /etc/pillion-postgres/pgpass }
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
             - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
             - { name: PILLION_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
@@ -280,8 +294,11 @@ spec:
           volumeMounts:
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            - { name: pgpass, mountPath: /etc/pillion-postgres, readOnly: true }
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
+        - name: pgpass
+          secret: { secretName: order-database, defaultMode: 0440 }
         - name: scratch
           emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
         # Only the CA's certificate, not the broker's key.
@@ -339,7 +356,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           restartPolicy: Always
           args:
             - cdc
@@ -347,12 +364,16 @@ spec:
             - --slot=payment
             - --set=on.error=dead-letter
             - --set=on.failure=pause
+            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
+            - --set=on.gap=recover
+            - --set=outbox.retention.ms=7d
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=localhost
           env:
             - name: PILLION_POSTGRES
               valueFrom:
                 secretKeyRef: { name: payment-database, key: url }
+            - { name: PGPASSFILE, value: /etc/pillion-postgres/pgpass }
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
             - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
             - { name: PILLION_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
@@ -382,8 +403,11 @@ spec:
           volumeMounts:
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            - { name: pgpass, mountPath: /etc/pillion-postgres, readOnly: true }
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
+        - name: pgpass
+          secret: { secretName: payment-database, defaultMode: 0440 }
         - name: scratch
           emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
         # Only the CA's certificate, not the broker's key.

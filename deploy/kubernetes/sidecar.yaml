@@ -4,6 +4,9 @@
 #   kubectl create secret generic order-database --from-literal=url=postgresql://order:secret@order-db:5432/order
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
 #
+# To rotate a database password without restarting pillion, give it a URL without one, and add the key `pgpass` with
+# `*:*:*:USER:PASSWORD` to the database's secret.
+#
 # It is a native sidecar (an init container with restartPolicy Always, Kubernetes 1.29 or later): it is ready before the
 # service starts, stops after it, and is restarted independently. Keep one replica: the volume holds one broker's log.
 # PostgreSQL must run with wal_level=logical; `pillion doctor` checks the rest of the setup.
@@ -45,7 +48,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: pillion
-          image: pillion:0.2.0
+          image: pillion:0.3.0
           restartPolicy: Always
           args:
             - run
@@ -57,14 +60,24 @@ spec:
             - --set=on.error=dead-letter
             # A failed connector is reported and retried, while the broker keeps running.
             - --set=on.failure=pause
+            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
+            - --set=on.gap=recover
+            - --set=outbox.retention.ms=7d
             # Probes and Prometheus reach only health and metrics, by the pod's IP address. The web console shows records,
             # so it stays on the pod's loopback: kubectl port-forward order-0 9180
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=localhost
+          # With this Secret, pillion takes backups, and a lost volume restores itself:
+          #   kubectl create secret generic order-backup --from-literal=PILLION_BACKUP_URL=s3://BUCKET/order \
+          #     --from-literal=PILLION_BACKUP_RESTORE=if-empty --from-literal=AWS_REGION=… \
+          #     --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
+          envFrom:
+            - secretRef: { name: order-backup, optional: true }
           env:
             - name: PILLION_POSTGRES
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
+            - { name: PGPASSFILE, value: /etc/pillion-postgres/pgpass }
             - { name: OTEL_EXPORTER_OTLP_ENDPOINT, value: "http://otel-collector.observability:4317" }
           ports:
             - { name: pillion-metrics, containerPort: 9181 }
@@ -72,7 +85,7 @@ spec:
           startupProbe:
             httpGet: { path: "/readyz?allow=paused", port: pillion-metrics }
             periodSeconds: 1
-            failureThreshold: 120
+            failureThreshold: 3600 # long enough for a restore
           # A failed connector raises an alert; it does not take the pod out of service.
           readinessProbe:
             httpGet: { path: "/readyz?part=broker", port: pillion-metrics }
@@ -92,9 +105,10 @@ spec:
             - { name: pillion, mountPath: /var/lib/pillion }
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            - { name: pgpass, mountPath: /etc/pillion-postgres, readOnly: true }
       containers:
         - name: order
-          image: pillion-saga:0.2.0
+          image: pillion-saga:0.3.0
           args: [order]
           env:
             - name: DATABASE_URL
@@ -116,6 +130,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
       volumes:
+        - name: pgpass
+          secret: { secretName: order-database, defaultMode: 0440 }
         - name: scratch
           emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
   volumeClaimTemplates:

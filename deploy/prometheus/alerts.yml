@@ -1,9 +1,33 @@
-# Alerting rules for pillion. Load this file with `rule_files` in prometheus.yml. docs/monitoring.md explains each alert.
+# Alerting rules for pillion. Load this file with `rule_files` in prometheus.yml. Each description has the fix.
 groups:
   - name: pillion
     rules:
+      # Pillion decides what is wrong, so these first four rules are enough for events that are stuck or lost.
+      - alert: PillionCritical
+        expr: pillion_problems{severity="critical"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "pillion on {{ $labels.instance }} has a critical problem: {{ $labels.code }}"
+          description: "Events are stuck or lost. `pillion status` and the web console show the cause and the fix."
+      - alert: PillionWarning
+        expr: pillion_problems{severity="warning"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "pillion on {{ $labels.instance }} has a problem: {{ $labels.code }}"
+          description: "`pillion status` and the web console show the cause and the fix."
+      # Instances are counted, because a replaced pod has a new address. The quantile ignores a rolling update's extra pods.
+      - alert: PillionVanished
+        expr: floor(quantile_over_time(0.9, count by (job, namespace) (pillion_build_info)[1d:5m])) unless count by (job, namespace) (up and on (job, instance, pod) last_over_time(pillion_build_info[1d])) >= floor(quantile_over_time(0.9, count by (job, namespace) (pillion_build_info)[1d:5m]))
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "Job {{ $labels.job }} has fewer than its usual {{ $value }} instances of pillion"
+          description: "A pod or a target has disappeared. If that was intended, silence this alert for a day."
+      # A pod that is found by its annotations has another job name.
       - alert: PillionDown
-        expr: up{job="pillion"} == 0
+        expr: (up{job="pillion"} or up{app_kubernetes_io_name="pillion"} or up and on (job, instance, pod) last_over_time(pillion_build_info[1d])) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -305,7 +329,7 @@ groups:
           summary: "pillion on {{ $labels.instance }} was restored, and runs only its broker"
           description: "Unless this is a rehearsal, start it once with --resume-after-restore."
       - alert: PillionFileDescriptors
-        expr: process_open_fds{job="pillion"} / process_max_fds{job="pillion"} > 0.8
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) pillion_build_info
         for: 10m
         labels: { severity: warning }
         annotations:

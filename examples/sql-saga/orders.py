@@ -7,7 +7,7 @@ Runs the order service, or orders a book that must be paid within TIMEOUT (defau
 import sys
 import uuid
 
-from events import Database, Event, connect, emit, serve
+from events import Database, Event, connect, emit, serve, transaction
 from opentelemetry import context, propagate
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.resources import Resource
@@ -22,13 +22,13 @@ tracer = provider.get_tracer("orders")
 
 def place(customer: str, timeout: str = "10 seconds") -> None:
     order = str(uuid.uuid4())
-    with tracer.start_as_current_span("place order"), connect("orders") as db, db.transaction():
+    with tracer.start_as_current_span("place order"), connect() as db, transaction(db, "orders"):
         db.execute("UPDATE stock SET available = available - 1 WHERE item = 'book'")
         db.execute("INSERT INTO orders (id, customer) VALUES (%s, %s)", [order, customer])
         emit(db, "order", order, "OrderPlaced", {"customer": customer, "amount": 30}, trace_context())
         db.execute(
             """INSERT INTO scheduled_events (id, aggregatetype, aggregateid, type, tracingspancontext, deliver_at)
-               VALUES (gen_random_uuid(), 'order-timeout', %s, 'PaymentTimedOut', %s, now() + %s::interval)""",
+               VALUES (gen_random_uuid(), 'payment', %s, 'PaymentTimedOut', %s, now() + %s::interval)""",
             [order, trace_context(), timeout],
         )
     print(order)
@@ -40,7 +40,7 @@ def finish(db: Database, order: str, status: str) -> None:
     # The payment and the timeout can both arrive. The first one decides.
     if not db.execute("UPDATE orders SET status = %s WHERE id = %s AND status = 'pending'", [status, order]).rowcount:
         return
-    db.execute("DELETE FROM scheduled_events WHERE aggregatetype = 'order-timeout' AND aggregateid = %s", [order])
+    db.execute("DELETE FROM scheduled_events WHERE type = 'PaymentTimedOut' AND aggregateid = %s", [order])
     if status != "confirmed":
         db.execute("UPDATE stock SET available = available + 1 WHERE item = 'book'")
         emit(db, "order", order, "OrderCancelled", {"reason": status}, trace_context())

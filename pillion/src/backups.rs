@@ -4,45 +4,48 @@
 //! WAL is enforced outside them for the same reason.
 
 pub(crate) mod control;
+pub(crate) mod empty;
 mod note;
 pub(crate) mod restored;
 mod runner;
 mod slots;
+mod takeover;
 
+use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use pillion_backup::{BackupConfig, Destination, Store};
-use pillion_broker::RunningBroker;
-use pillion_broker::internal::backup::{reserve_memory, source};
-use pillion_cdc::ConnectorConfig;
-use pillion_console::Watched;
-use pillion_console::internal::update_backups;
+use pillion_backup::{BackupConfig, Destination, Heartbeat, Pacing, Reservation, Store};
+use pillion_broker::internal::backup::{delete_nothing, disconnect_clients, follow_restore, source};
+use pillion_broker::{ReplicaSet, RunningBroker};
+use pillion_cdc::internal::Terms;
+pub(crate) use pillion_console::internal::Backups as BackupState;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::config::Configuration;
-use crate::own_broker;
+use crate::config::{Configuration, Connector};
+use control::{Kind, Request, Update};
 use restored::{ON_HOLD, Restored};
 use runner::Runner;
-use slots::Slots;
+pub(crate) use slots::Slots;
 
 /// Enough for the reader and the writes to a directory.
 const BLOCKING_THREADS_MAX: usize = 6;
+/// Half of the time that Docker gives a container to stop.
+const LAST_BACKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connector that publishes to this process's broker, with its name.
-type OwnConnector = (String, ConnectorConfig);
-
-#[derive(Default)]
+/// Dropping it abandons a running backup, which releases its cut.
 pub(crate) struct Backups {
+    pub(crate) destination: String,
+    requests: mpsc::Sender<Request>,
+    pacing: Pacing,
     tasks: JoinSet<()>,
+    /// `None` only while it is dropped.
     runtime: Option<Runtime>,
-    /// The destination, for the banner.
-    pub(crate) destination: Option<String>,
-    /// Whether the directory was restored, and waits to be resumed.
-    pub(crate) is_on_hold: bool,
 }
 
 /// Everything that is checked before the broker starts.
@@ -51,14 +54,21 @@ pub(crate) struct Prepared {
     store: Option<Store>,
     directory: PathBuf,
     restored: Option<Restored>,
+    memory: Reservation,
+    pacing: Pacing,
+    state: watch::Sender<BackupState>,
 }
 
 impl Prepared {
-    /// Also reserves the backups' memory. `None` without a broker.
-    pub(crate) fn new(configuration: &mut Configuration) -> Result<Option<Self>> {
+    /// `None` without a broker.
+    pub(crate) fn new(configuration: &mut Configuration, memory: Reservation) -> Result<Option<Self>> {
         let Some(broker) = &mut configuration.broker else { return Ok(None) };
         let (config, directory) = (configuration.backup.clone(), broker.data_directory.clone());
-        let restored = Restored::read(&directory)?;
+        let mut restored = Restored::read(&directory)?;
+        if let Some(restored) = restored.as_mut().filter(|it| it.is_automatic) {
+            restored.is_automatic = false;
+            restored.write(&directory)?;
+        }
         match restored {
             Some(_) if configuration.arbiter.is_some() => bail!(
                 "{} was restored as a single node; start it once with --resume-after-restore and without --cluster, and \
@@ -66,73 +76,68 @@ impl Prepared {
                 directory.display()
             ),
             None if config.resumes => tracing::warn!("no restore is waiting, so remove --resume-after-restore"),
-            _ => {}
+            Some(_) => follow_restore(broker),
+            None => {}
         }
-        let store = if restored.is_none() || config.resumes { Store::open(&config)? } else { None };
-        if store.is_some() {
-            reserve_memory(broker, pillion_backup::MEMORY_BYTES);
+        let awaits_resume = restored.is_some() && !config.resumes;
+        let store = if awaits_resume { None } else { Store::open(&config)? };
+        let mut state = BackupState { awaits_resume, ..BackupState::default() };
+        if let Some(destination) = &config.destination {
+            state.destination = Some(destination.to_string());
+            state.interval_ms = config.interval.as_millis() as u64;
         }
-        Ok(Some(Self { config, store, directory, restored }))
+        if awaits_resume {
+            delete_nothing(broker);
+            state.stops_connectors = !configuration.connectors.is_empty() || !configuration.subscriptions.is_empty();
+            state.problems = vec![ON_HOLD.to_owned()];
+        }
+        Ok(Some(Self {
+            config,
+            store,
+            directory,
+            restored,
+            memory,
+            pacing: Pacing::default(),
+            state: watch::Sender::new(state),
+        }))
     }
 
-    /// Resumes after a restore if that was requested, and starts the backups. Otherwise, a restored directory's
-    /// connectors and subscriptions are removed from `configuration`.
+    /// Whether the directory was restored, and waits to be resumed.
+    pub(crate) fn is_on_hold(&self) -> bool {
+        self.restored.is_some() && !self.config.resumes
+    }
+
+    /// `None` if there are no backups and no restore to report on.
+    pub(crate) fn state(&self) -> Option<watch::Receiver<BackupState>> {
+        (self.store.is_some() || self.is_on_hold()).then(|| self.state.subscribe())
+    }
+
+    /// Resumes after a restore if that was requested, and starts the backups if there is a destination.
     pub(crate) async fn start(
         mut self,
         broker: &RunningBroker,
-        configuration: &mut Configuration,
-        watched: &Watched,
-    ) -> Result<Backups> {
-        if let Some(destination) = &self.config.destination {
-            update_backups(watched, |status| {
-                status.destination = Some(destination.to_string());
-                status.interval_ms = self.config.interval.as_millis() as u64;
-            });
+        connectors: &[Connector],
+    ) -> Result<(Arc<Slots>, Option<Backups>)> {
+        if let Some(restored) = self.restored.take() {
+            restored.resume(broker, &self.directory, connectors).await?;
         }
-        let connectors = own_connectors(broker, configuration);
-        match self.restored.take() {
-            Some(restored) if self.config.resumes => restored.resume(broker, &self.directory, &connectors).await?,
-            Some(_) => {
-                tracing::warn!("{ON_HOLD}");
-                let stopped = configuration.connector.take().iter().count()
-                    + configuration.named_connectors.drain(..).count()
-                    + configuration.subscriptions.drain(..).count();
-                update_backups(watched, |status| {
-                    (status.awaits_resume, status.stops_connectors) = (true, stopped > 0);
-                    status.problems = vec![ON_HOLD.to_owned()];
-                });
-                return Ok(Backups { tasks: JoinSet::new(), runtime: None, destination: None, is_on_hold: true });
-            }
-            None => {}
+        let slots = Arc::new(Slots::new(&self.config, connectors, Some(source(broker)), self.state.clone()));
+        let Some(store) = self.store.take() else { return Ok((slots, None)) };
+        if self.config.restores_if_empty && broker.replica_set().is_none() {
+            takeover::require_no_successor(&store, &source(broker)).await?;
         }
-        Backups::start(self, broker, connectors, watched)
+        let (runtime, mut tasks) = (self.runtime(&store)?, JoinSet::new());
+        let (requests, receiver) = control::listen(&self.directory, &mut tasks);
+        let terms = Terms(broker.replica_set().as_ref().map(ReplicaSet::leadership));
+        let (destination, pacing) = (store.destination().to_string(), self.pacing.clone());
+        tasks.spawn_on(
+            Runner::new(self, store, source(broker), Arc::clone(&slots)).run(terms, receiver),
+            runtime.handle(),
+        );
+        Ok((slots, Some(Backups { destination, requests, pacing, tasks, runtime: Some(runtime) })))
     }
-}
 
-fn own_connectors(broker: &RunningBroker, configuration: &Configuration) -> Vec<OwnConnector> {
-    let plain = configuration.connector.iter().filter(|_| !configuration.is_bootstrap_given).map(|it| ("default", it));
-    let named = configuration.named_connectors.iter().filter(|it| !it.is_bootstrap_given);
-    let direct = |(name, config): (&str, &ConnectorConfig)| {
-        let mut config = config.clone();
-        own_broker::direct_to(broker, &mut config.bootstrap_servers, &mut config.security);
-        (name.to_owned(), config)
-    };
-    plain.chain(named.map(|it| (&*it.name, &it.config))).map(direct).collect()
-}
-
-impl Backups {
-    /// Without a destination, it only drops the slot copies of earlier backups.
-    fn start(
-        prepared: Prepared,
-        broker: &RunningBroker,
-        connectors: Vec<OwnConnector>,
-        watched: &Watched,
-    ) -> Result<Self> {
-        let Prepared { config, store, directory, .. } = prepared;
-        let mut backups = Self::default();
-        let slots = Arc::new(Slots::new(&config, connectors, watched.clone()));
-        backups.tasks.spawn(Arc::clone(&slots).enforce_bound(source(broker)));
-        let Some(store) = store else { return Ok(backups) };
+    fn runtime(&self, store: &Store) -> Result<Runtime> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -140,27 +145,33 @@ impl Backups {
             .enable_all()
             .build()
             .context("cannot start the backup's threads")?;
-        backups.destination = Some(store.destination().to_string());
         if let Destination::Directory(path) = store.destination() {
-            let paths = [path.clone(), directory.clone()];
-            runtime.spawn_blocking(move || {
-                let [one, other] = paths.map(|path| path.ancestors().find_map(|at| Some(at.metadata().ok()?.dev())));
-                if one == other {
-                    tracing::warn!(
-                        "backup.url is on the data directory's file system, so it takes its space and is lost with it"
-                    );
-                }
-            });
+            let paths = [path.clone(), self.directory.clone()];
+            let pacing = self.pacing.clone();
+            runtime.spawn_blocking(move || pacing.set_shares_disk(warn_if_on_one_disk(paths)));
         }
-        let requests = control::listen(&directory, &mut backups.tasks);
-        let runner = Runner::new(config, store, source(broker), slots, watched.clone());
-        backups.tasks.spawn_on(runner.run(requests), runtime.handle());
-        backups.runtime = Some(runtime);
-        Ok(backups)
+        Ok(runtime)
+    }
+}
+
+impl Backups {
+    /// Disconnects the clients of a single node, and backs up all that it has acknowledged.
+    pub(crate) async fn take_last(&self, broker: &RunningBroker) {
+        self.pacing.stop();
+        disconnect_clients(broker).await;
+        let (updates, mut outcome) = watch::channel(Update::Progress(0, 0));
+        let taking = async {
+            self.requests.send(Request { kind: Kind::Last, updates }).await.ok()?;
+            outcome.wait_for(|update| matches!(update, Update::Done(_))).await.ok().map(drop)
+        };
+        if tokio::time::timeout(LAST_BACKUP_TIMEOUT, taking).await.ok().flatten().is_none() {
+            tracing::warn!(
+                "the last backup did not complete, so keep this data directory: a restore would lack its latest records"
+            );
+        }
     }
 
-    /// Abandons a running backup, which releases its cut.
-    pub(crate) async fn stop(&mut self) {
+    pub(crate) async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
 }
@@ -171,4 +182,26 @@ impl Drop for Backups {
             runtime.shutdown_background();
         }
     }
+}
+
+fn heartbeat(config: &BackupConfig) -> Heartbeat {
+    Heartbeat::new(rustix::system::uname().nodename().to_string_lossy().into_owned(), rand::random(), config.interval)
+}
+
+async fn keep_beating(heartbeat: Heartbeat, store: Store) -> Infallible {
+    loop {
+        // Each backup writes it too, and reports the error.
+        let _ = tokio::time::timeout(heartbeat.timeout() / 2, heartbeat.write(&store)).await;
+        tokio::time::sleep(heartbeat.interval()).await;
+    }
+}
+
+/// `paths` are the directories of the backups and of the data, which need not exist yet. Returns whether they are.
+pub(crate) fn warn_if_on_one_disk(paths: [PathBuf; 2]) -> bool {
+    let device = |path| std::path::absolute(path).ok()?.ancestors().find_map(|at| Some(at.metadata().ok()?.dev()));
+    let [one, other] = paths.map(device);
+    if one == other {
+        tracing::warn!("backup.url is on the data directory's file system, so it takes its space and is lost with it");
+    }
+    one == other
 }

@@ -9,20 +9,26 @@ mod backup;
 mod bench;
 mod broker;
 mod cdc;
+mod client;
 mod cluster;
 mod cluster_access;
 mod config;
+mod configured;
 mod connectors;
 mod consume;
 mod dead_letter;
 mod demo;
 mod dev;
+mod dismiss;
 mod doctor;
 mod duration;
+mod exposure;
 mod flags;
 mod generate;
 mod group;
 mod health;
+mod help;
+mod init;
 mod log;
 mod outbox;
 mod password;
@@ -30,12 +36,14 @@ mod process;
 mod produce;
 mod profile;
 mod quota;
+mod recover;
 mod replica_set;
 mod report;
 mod restore;
 mod run;
 mod security;
 mod security_init;
+mod setup;
 mod spellings;
 mod status;
 mod subscription;
@@ -61,11 +69,12 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
     arg_required_else_help = true,
     after_help = "\
 Getting started:
-  pillion demo                                 run a complete example; needs no setup
-  pillion outbox init --postgres URL --apply   create the outbox table, publication and slot
-  pillion doctor --postgres URL                check the setup and show how to fix problems
-  pillion run --postgres URL                   publish the outbox to a broker on 127.0.0.1:9092
-  pillion consume outbox.event.order --read-committed --wait
+  pillion init                                  write pillion.toml for one or several services
+  pillion dev --config pillion.toml             run it with a local PostgreSQL
+
+In production, with DATABASE_URL set:
+  pillion setup --config pillion.toml --apply   create the tables, publications and slots
+  pillion run --config pillion.toml
 
 Capturing the changes of ordinary tables:
   pillion run --postgres URL --capture tables --table public.customers --auto-init
@@ -85,6 +94,8 @@ pub(crate) struct CommandLine {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 enum Command {
+    Init(init::Arguments),
+    Setup(setup::Arguments),
     Run(run::Arguments),
     Broker(broker::Arguments),
     Cdc(cdc::Arguments),
@@ -98,7 +109,9 @@ enum Command {
     #[command(alias = "backups")]
     Backup(backup::Arguments),
     Restore(restore::Arguments),
+    Recover(recover::Arguments),
     Doctor(doctor::Arguments),
+    Dismiss(dismiss::Arguments),
     Health(health::Arguments),
     Cluster(replica_set::Arguments),
     #[command(alias = "topics")]
@@ -158,12 +171,14 @@ impl CommandLine {
     fn whole() -> clap::Command {
         let mut command = Self::command();
         command.build();
-        command
+        help::grouped(command)
     }
 
     /// Does what the command line asks; returns when it is done.
     pub(crate) fn execute(self) -> Result<()> {
         match self.command {
+            Command::Init(arguments) => arguments.execute(),
+            Command::Setup(arguments) => arguments.execute(),
             Command::Run(arguments) => arguments.execute(),
             Command::Broker(arguments) => arguments.execute(),
             Command::Cdc(arguments) => arguments.execute(),
@@ -174,7 +189,9 @@ impl CommandLine {
             Command::DeadLetter(arguments) => arguments.execute(),
             Command::Backup(arguments) => arguments.execute(),
             Command::Restore(arguments) => arguments.execute(),
+            Command::Recover(arguments) => arguments.execute(),
             Command::Doctor(arguments) => arguments.execute(),
+            Command::Dismiss(arguments) => arguments.execute(),
             Command::Health(arguments) => arguments.execute(),
             Command::Cluster(arguments) => arguments.execute(),
             Command::Topic(arguments) => arguments.execute(),

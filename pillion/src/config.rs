@@ -11,6 +11,7 @@
 mod address;
 mod connectors;
 mod debezium;
+mod duration;
 mod effective;
 mod file;
 mod fixed;
@@ -30,7 +31,8 @@ mod typed;
 mod values;
 
 pub(crate) use address::{KAFKA_PORT, bootstrap_servers, with_port};
-pub(crate) use connectors::{NO_DATABASE, NamedConnector};
+pub(crate) use connectors::{Connector, NO_DATABASE, is_address};
+pub(crate) use duration::{in_unit_of, parse_duration};
 pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
@@ -40,6 +42,7 @@ pub(crate) use keys::{
     environment_name,
 };
 pub(crate) use layers::{Layers, Origin};
+pub(crate) use problem::ConfigurationError;
 pub(crate) use process::Process;
 pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;

@@ -10,4 +10,5 @@ mod fetch;
 mod server;
 
 pub(crate) use binaries::BinarySource;
+pub(crate) use cluster::{new_password, write_secret};
 pub(crate) use server::{EmbeddedPostgres, EmbeddedPostgresOptions};

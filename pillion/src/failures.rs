@@ -8,9 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pillion_cdc::PostgresUrl;
-use pillion_cdc::internal::subscription::SubscriptionState;
-use pillion_console::Watched;
-use pillion_console::internal::{connectors, subscriptions};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "failures.json";
@@ -30,6 +27,12 @@ pub(crate) fn cause(directory: &Path, database: &PostgresUrl, object: &str) -> O
     Some((cause, path.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default()))
 }
 
+/// A connector or a subscription, with the failure that has paused it.
+pub(crate) struct Entry {
+    pub(crate) key: String,
+    pub(crate) pause: Option<String>,
+}
+
 /// Keeps the file current. Use it only while the broker holds the directory's lock.
 pub(crate) struct Recorder {
     path: PathBuf,
@@ -42,20 +45,12 @@ impl Recorder {
     }
 
     /// `exit` is the error that ends the process.
-    pub(crate) async fn record(&mut self, watched: &Watched, exit: Option<&anyhow::Error>) {
+    pub(crate) async fn record(&mut self, entries: impl Iterator<Item = Entry>, exit: Option<&anyhow::Error>) {
         let mut causes = BTreeMap::new();
-        let mut add = |key, pause: Option<String>| {
+        for Entry { key, pause } in entries {
             let exit = exit.map(|error| format!("stopped, because its process exited with this error: {error:#}"));
             let cause = exit.or(pause.map(|reason| format!("failed: {reason}")));
             causes.extend(cause.map(|cause| (key, pillion_trace_context::redact::text(&cause))));
-        };
-        for it in connectors(watched) {
-            add(key(&it.config.postgres, &it.config.slot), it.status.pause().map(|pause| pause.reason));
-        }
-        for (config, status) in subscriptions(watched) {
-            let now = status.snapshot();
-            let pause = now.error.filter(|_| now.state == SubscriptionState::Paused);
-            add(key(&config.postgres, &config.table.to_string()), pause);
         }
         if self.written.replace(causes.clone()).as_ref() == Some(&causes) {
             return;
@@ -78,6 +73,6 @@ fn write(path: &Path, causes: BTreeMap<String, String>) -> std::io::Result<()> {
     std::fs::rename(partial, path)
 }
 
-fn key(database: &PostgresUrl, object: &str) -> String {
+pub(crate) fn key(database: &PostgresUrl, object: &str) -> String {
     format!("{}:{}/{} {object}", database.host(), database.port(), database.database())
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use pillion_client::SecurityConfig;
 use pillion_trace_context::http_client;
 
@@ -27,21 +29,32 @@ pub(crate) async fn get(address: &str, path: &str, timeout: Duration) -> io::Res
     as_text(response.status().as_u16(), response.body())
 }
 
-/// Sends a GET request with the user and password of `security`. With `is_tls` its CA certificates verify the server.
+/// Sends a request to a console: a POST if there is a `body`. `security` has the user and password and, with `is_tls`,
+/// the CA certificates.
 ///
 /// # Errors
-/// The same as [`get`], or when `security` has no password or its certificates cannot be read.
-pub(crate) async fn get_as(
+/// The same as [`get`], or when the certificates cannot be read.
+pub(crate) async fn to_console(
     address: &str,
     path: &str,
+    body: Option<&str>,
     security: &SecurityConfig,
     is_tls: bool,
     timeout: Duration,
 ) -> io::Result<HttpAnswer> {
-    let credentials = security.basic_credentials().ok_or_else(|| io::Error::other("there is no password"))?;
     let tls = is_tls.then(|| security.tls_client_config()).transpose().map_err(io::Error::other)?;
     let url = url(address, path)?.replacen("http", if is_tls { "https" } else { "http" }, 1);
-    let response = http_client::get_as(&url, credentials, tls, timeout, BODY_BYTES_MAX).await?;
+    let response = match (body, security.basic_credentials()) {
+        (None, None) => http_client::get_with_tls(&url, tls, timeout, BODY_BYTES_MAX).await?,
+        (None, Some(credentials)) => http_client::get_as(&url, credentials, tls, timeout, BODY_BYTES_MAX).await?,
+        (Some(body), credentials) => {
+            let login =
+                credentials.map(|(user, password)| format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
+            let mut headers = vec![("x-pillion-console", "1")];
+            headers.extend(login.as_deref().map(|login| ("authorization", login)));
+            http_client::post_json_with(&url, &headers, body.to_owned(), tls, timeout, BODY_BYTES_MAX).await?
+        }
+    };
     as_text(response.status().as_u16(), response.body())
 }
 

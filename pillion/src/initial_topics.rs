@@ -7,7 +7,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use pillion_broker::{Broker, ListenerConfig, RunningBroker, SecurityProtocol};
+use pillion_broker::{Broker, RunningBroker};
+use pillion_cdc::internal::Terms;
 use pillion_client::{Client, ClientConfig, ErrorCode, NewTopic};
 use pillion_console::Cluster;
 use tokio_util::task::AbortOnDropHandle;
@@ -25,13 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
     let is_needed = !configuration.initial_topics.is_empty() && configuration.arbiter.is_none();
     let Some(config) = configuration.broker.as_ref().filter(|_| is_needed) else { return Ok(()) };
-    let mut config = config.clone();
-    // The listener keeps its protection, and with it the internal listener that the request uses.
-    let secured =
-        config.listeners.iter().find(|one| config.security_protocol(&one.name) != Some(SecurityProtocol::Plaintext));
-    let name = secured.or(config.listeners.first()).map_or("PLAINTEXT", |listener| &listener.name).to_owned();
-    config.listeners = vec![ListenerConfig { name, bind: "127.0.0.1:0".to_owned(), advertised: None }];
-    let broker = Broker::start(config).await?;
+    let broker = Broker::start(own_broker::private(config)).await?;
     if let Err(error) = request(own_broker::cluster(&broker), configuration.initial_topics.clone()).await {
         tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
     }
@@ -40,11 +35,11 @@ pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
 
 /// In a member of a replica set, starts a task that creates the missing topics once that member leads.
 pub(crate) fn create_as_leader(broker: &RunningBroker, topics: Vec<NewTopic>) -> Option<AbortOnDropHandle<()>> {
-    let mut leadership = broker.replica_set().filter(|_| !topics.is_empty())?.leadership();
+    let terms = Terms(Some(broker.replica_set().filter(|_| !topics.is_empty())?.leadership()));
     let cluster = own_broker::cluster(broker);
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
-        let is_leader = leadership.wait_for(Option::is_some).await.is_ok();
-        if is_leader && let Err(error) = request(cluster, topics).await {
+        terms.begun().await;
+        if let Err(error) = request(cluster, topics).await {
             tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
         }
     })))

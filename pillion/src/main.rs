@@ -25,7 +25,6 @@ mod reloading;
 mod sidecar;
 mod signals;
 mod source_checks;
-mod subscriptions;
 mod trace_view;
 
 use std::io;

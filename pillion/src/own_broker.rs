@@ -1,10 +1,14 @@
 //! The way in which the connectors and the console reach the broker of their own process.
 
 use std::net::{Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
-use pillion_broker::RunningBroker;
-use pillion_client::{SaslMechanism, SecurityConfig};
+use pillion_broker::{BrokerConfig, ListenerConfig, RunningBroker, SecurityProtocol};
+use pillion_cdc::ConnectorConfig;
+use pillion_client::{Client, ClientConfig, ClientOptions, SaslMechanism, SecurityConfig};
 use pillion_console::Cluster;
+
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The address of the first listener, connectable from this machine.
 pub(crate) fn address(broker: &RunningBroker) -> SocketAddr {
@@ -38,4 +42,30 @@ pub(crate) fn direct_to(broker: &RunningBroker, servers: &mut Vec<String>, secur
     } else {
         *servers = vec![address(broker).to_string()];
     }
+}
+
+/// The settings for a short run of the broker that no client can find.
+pub(crate) fn private(config: &BrokerConfig) -> BrokerConfig {
+    let mut config = config.clone();
+    // The listener keeps its protection, and with it the internal listener that the request uses.
+    let secured =
+        config.listeners.iter().find(|one| config.security_protocol(&one.name) != Some(SecurityProtocol::Plaintext));
+    let name = secured.or(config.listeners.first()).map_or("PLAINTEXT", |listener| &listener.name).to_owned();
+    config.listeners = vec![ListenerConfig { name, bind: "127.0.0.1:0".to_owned(), advertised: None }];
+    config
+}
+
+/// The id of the cluster that a connector publishes to; `None` if that does not respond.
+pub(crate) async fn cluster_id_of(connector: &ConnectorConfig) -> Option<String> {
+    let (bootstrap_servers, security) = (connector.bootstrap_servers.clone(), connector.security.clone());
+    let config = ClientConfig { bootstrap_servers, security, ..ClientConfig::default() };
+    let mut options = ClientOptions::default();
+    options.fail_if_unreachable = true;
+    let lookup = async {
+        let client = Client::connect_with(config, options).await.ok()?;
+        let cluster = client.admin().describe_cluster().await;
+        client.shutdown().await;
+        Some(cluster.ok()?.cluster_id)
+    };
+    tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?
 }

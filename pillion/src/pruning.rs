@@ -1,42 +1,66 @@
 //! Applies `outbox.retention.ms`. An outbox is pruned only while its connector streams in this process, so never by a
 //! standby, a replica set's follower or a restored directory.
 
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use pillion_cdc::State;
-use pillion_cdc::internal::{outbox_retention, prune_expired, set_prune_error};
-use pillion_console::internal::{connectors, update_backups};
-use pillion_console::{Watched, WatchedConnector};
-use tokio::task::JoinSet;
+use pillion_cdc::internal::{Backoff, Terms, outbox_retention, prune_expired, set_prune_error};
+use pillion_cdc::{ConnectorConfig, State};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::backups::BackupState;
+use crate::config::Connector;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 const BACKUP_LOOKUP_MAX: Duration = Duration::from_secs(60);
 
-/// Prunes until the result is dropped.
-pub(crate) fn start(watched: &Watched, has_backups: bool) -> JoinSet<()> {
-    let task = |it: WatchedConnector| Some(run(outbox_retention(&it.config)?, it, watched.clone(), has_backups));
-    connectors(watched).into_iter().filter_map(task).collect()
+pub(crate) struct Pruning {
+    pub(crate) connector: Connector,
+    others: Vec<Arc<ConnectorConfig>>,
+    interval: Duration,
+    /// `None` if backups are off.
+    backups: Option<watch::Receiver<BackupState>>,
 }
 
-async fn run(retention: Duration, connector: WatchedConnector, watched: Watched, has_backups: bool) {
-    let WatchedConnector { name, status, config } = connector;
-    let others: Vec<_> = connectors(&watched).into_iter().filter(|it| it.name != name).map(|it| it.config).collect();
-    let interval = (retention / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+impl Pruning {
+    /// `None` if the connector has no retention.
+    pub(crate) fn new(
+        connector: &Connector,
+        all: &[Connector],
+        backups: Option<watch::Receiver<BackupState>>,
+    ) -> Option<Self> {
+        let interval = (outbox_retention(&connector.config)? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let others = all.iter().filter(|it| it.section != connector.section).map(|it| Arc::new(it.config.clone()));
+        Some(Self { connector: connector.clone(), others: others.collect(), interval, backups })
+    }
+
+    /// Prunes until it is dropped.
+    pub(crate) async fn run(self: Arc<Self>, terms: Terms) {
+        loop {
+            terms.run(prune(&self)).await;
+            set_prune_error(&self.connector.config.status, None);
+        }
+    }
+}
+
+async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
+    let (config, status, interval) = (&connector.config, &connector.config.status, *interval);
+    let mut backoff = Backoff::default();
     // A restore may need the rows since the newest backup.
-    let margin = || if has_backups { backup_age(&watched) } else { Some(Duration::ZERO) };
+    let margin = || backups.as_ref().map_or(Some(Duration::ZERO), |state| backup_age(state.borrow().newest_ms));
     // After a start, the destination takes a moment to report its backups.
     let lookup_end = Instant::now() + interval.min(BACKUP_LOOKUP_MAX);
     loop {
         if margin().is_none() && Instant::now() < lookup_end || status.snapshot().state != State::Streaming {
-            set_prune_error(&status, None);
+            set_prune_error(status, None);
             sleep(INTERVAL_MIN).await;
             continue;
         }
         let backup_age = margin();
-        let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(&config, &others, backup_age))).await;
+        let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(config, others, backup_age))).await;
         let problem = match outcome {
             Ok(Ok(report)) => {
                 for it in report.tables.iter().filter(|it| it.rows > 0 || !it.partitions.is_empty()) {
@@ -48,11 +72,16 @@ async fn run(retention: Duration, connector: WatchedConnector, watched: Watched,
             Ok(Err(reason)) => Some(reason),
             Err(_) => Some("it did not finish within an hour, and will continue".to_owned()),
         };
-        if let Some(reason) = &problem {
-            tracing::warn!(connector = name, reason, "the outbox cannot be pruned");
+        match &problem {
+            Some(reason) if backoff.should_log(reason) => {
+                tracing::warn!(connector = connector.name(), reason, "the outbox cannot be pruned")
+            }
+            Some(_) => {}
+            None => backoff = Backoff::default(),
         }
-        let next = Instant::now() + if problem.is_none() { interval } else { interval.min(RETRY_MAX) };
-        set_prune_error(&status, problem);
+        let next = Instant::now()
+            + if problem.is_none() { interval } else { backoff.next_delay(interval, interval.min(RETRY_MAX)) };
+        set_prune_error(status, problem);
         while backup_age.is_none() && margin().is_none() && Instant::now() < next {
             sleep(INTERVAL_MIN).await;
         }
@@ -63,8 +92,6 @@ async fn run(retention: Duration, connector: WatchedConnector, watched: Watched,
     }
 }
 
-fn backup_age(watched: &Watched) -> Option<Duration> {
-    let mut newest_ms = None;
-    update_backups(watched, |backups| newest_ms = backups.newest_ms);
+fn backup_age(newest_ms: Option<i64>) -> Option<Duration> {
     Some((UNIX_EPOCH + Duration::from_millis(newest_ms?.try_into().ok()?)).elapsed().unwrap_or_default())
 }

@@ -8,7 +8,9 @@
 //! In a member of a replica set, the connectors publish only while it leads, `on.failure` defaults to `pause`, and a halt
 //! of the member ends the process.
 
-use std::collections::HashMap;
+mod parts;
+mod work;
+
 use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,38 +18,43 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use pillion_broker::{Broker, BrokerConfig, ReplicaSet, RunningBroker, SecurityProtocol};
-use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, StartError};
-use pillion_console::{Cluster, Console, Watched, WatchedConnector};
+use pillion_broker::internal::backup::{reserve_memory, source};
+use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
+use pillion_cdc::internal::subscription::SubscriptionStatus;
+use pillion_cdc::{ConnectorError, StartError};
+use pillion_console::internal::show_backups;
+use pillion_console::{Console, Watched};
 use pillion_trace_context::telemetry::{self, LogFormat, TelemetrySettings};
-use tokio::task::{Id, JoinError, JoinSet};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::Instrument;
 
+pub(crate) use self::parts::{Part, Parts};
+pub(crate) use self::work::{Name, Work};
 use crate::arbiter::PostgresArbiter;
-use crate::backups::{self, Backups};
+use crate::backups::empty::Guard;
+use crate::backups::{BackupState, Backups, Slots};
 use crate::config::redaction::escaped;
-use crate::config::{self, Configuration, NamedConnector};
+use crate::config::{self, Configuration, Subscription};
+use crate::pruning::Pruning;
 use crate::reloading::{Reloading, Reread};
-use crate::subscriptions::Subscriptions;
-use crate::{failures, initial_topics, own_broker, pruning, source_checks};
-
-/// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
-pub(crate) const LOG_CONTEXT: &str = "log_context";
+use crate::{backups, failures, initial_topics, own_broker, source_checks};
 
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
-const CRASHED: &str = "the connector crashed";
 
 /// What runs. Stop it: dropping it ends the process's work without waiting for it.
 pub(crate) struct Sidecar {
     broker: Option<RunningBroker>,
-    connectors: Connectors,
-    subscriptions: Subscriptions,
-    backups: Backups,
+    pub(crate) parts: Parts,
+    /// They outlast the parts, for the last backup.
+    backups: Option<Backups>,
+    /// Whether the data directory was restored, so that nothing may reach PostgreSQL.
+    pub(crate) is_on_hold: bool,
+    watched: Watched,
     console: Option<Console>,
     data_directory: Option<DataDirectory>,
-    topic_creation: Option<AbortOnDropHandle<()>>,
+    /// The tasks that serve the broker itself.
+    tasks: Vec<AbortOnDropHandle<()>>,
 }
 
 /// The broker's data directory, for messages.
@@ -55,30 +62,6 @@ struct DataDirectory {
     /// Absolute, because the usual mistake is another working directory.
     path: PathBuf,
     was_empty: bool,
-}
-
-/// A running connector, for messages.
-#[derive(Default)]
-struct ConnectorLabel {
-    /// `None` for the connector of the plain keys.
-    name: Option<String>,
-    /// Its database, slot and brokers.
-    route: String,
-    uses_own_broker: bool,
-}
-
-/// Connectors at work, and what each is called in messages.
-#[derive(Default)]
-struct Connectors {
-    tasks: JoinSet<Result<(), ConnectorError>>,
-    labels: HashMap<Id, ConnectorLabel>,
-    stop: CancellationToken,
-    /// Where the console looks, if there is one.
-    watched: Watched,
-    /// The set whose leadership they wait for, if this process is a member of one.
-    replica_set: Option<ReplicaSet>,
-    _source_checks: Option<AbortOnDropHandle<()>>,
-    pruning: JoinSet<()>,
 }
 
 /// Divides the memory budget among the table connectors.
@@ -89,28 +72,37 @@ fn share_memory_budget(configuration: &mut Configuration) {
     if !configuration.subscriptions.is_empty() {
         crate::allocator::fit_to(budget);
     }
-    let named = configuration.named_connectors.iter_mut().map(|named| &mut named.config);
     let connectors: Vec<_> =
-        configuration.connector.iter_mut().chain(named).filter(|it| it.capture.is_enabled()).collect();
+        configuration.connectors.iter_mut().map(|it| &mut it.config).filter(|it| it.capture.is_enabled()).collect();
     if let Some(share) = bytes.checked_div(connectors.len()) {
         crate::allocator::fit_to(budget);
         connectors.into_iter().for_each(|config| config.set_memory_budget(share));
     }
 }
 
-impl Sidecar {
-    /// Starts what the configuration has.
-    ///
-    /// # Errors
-    /// When the broker or the console cannot start: data directory, addresses.
-    pub(crate) async fn start(mut configuration: Configuration) -> Result<Self> {
+/// A process whose console responds, and whose data directory may be opened.
+struct Admitted {
+    configuration: Configuration,
+    console: Option<Console>,
+    watched: Watched,
+    guard: Option<Guard>,
+    backup_memory: pillion_backup::Reservation,
+}
+
+impl Admitted {
+    /// It may be dropped at any point.
+    async fn wait(mut configuration: Configuration) -> Result<Self> {
         telemetry::queue_logs();
         share_memory_budget(&mut configuration);
         for warning in &configuration.warnings {
             tracing::warn!("{warning}");
         }
         let has_login = has_login(&configuration)?;
-        let backups = backups::Prepared::new(&mut configuration)?;
+        let backup_memory =
+            pillion_backup::Reservation::of(configuration.broker.as_ref().and_then(|it| it.memory_budget().bytes()));
+        if let (Some(broker), Some(_)) = (&mut configuration.broker, &configuration.backup.destination) {
+            reserve_memory(broker, pillion_backup::MEMORY_BYTES);
+        }
         let mut options = std::mem::take(&mut configuration.console_options);
         options.check_certificate()?;
         options.login = Some(has_login);
@@ -121,6 +113,29 @@ impl Sidecar {
         }
         let console = Console::start_with(&configuration.console, &options).await?;
         let watched = console.as_ref().map(Console::watched).cloned().unwrap_or_default();
+        let guard = Box::pin(Guard::admit(&mut configuration, &watched)).await?;
+        Ok(Self { configuration, console, watched, guard, backup_memory })
+    }
+}
+
+impl Sidecar {
+    /// Starts what the configuration has.
+    ///
+    /// # Errors
+    /// When the broker or the console cannot start: data directory, addresses.
+    pub(crate) async fn start(configuration: Configuration) -> Result<Self> {
+        Self::start_except(configuration, &[]).await
+    }
+
+    /// As [`Self::start`], but the parts named in `held` wait until the caller starts them.
+    pub(crate) async fn start_except(configuration: Configuration, held: &[Name]) -> Result<Self> {
+        Self::start_admitted(Admitted::wait(configuration).await?, held).await
+    }
+
+    async fn start_admitted(admitted: Admitted, held: &[Name]) -> Result<Self> {
+        let Admitted { mut configuration, console, watched, guard, backup_memory } = admitted;
+        let backups = backups::Prepared::new(&mut configuration, backup_memory)?;
+        initial_topics::create(&configuration).await?;
         let data_directory = configuration.broker.as_ref().map(DataDirectory::of);
         let broker = match configuration.broker.take() {
             Some(config) => {
@@ -135,55 +150,49 @@ impl Sidecar {
         for (name, address) in broker.iter().flat_map(|broker| broker.addresses()) {
             tracing::info!(listener = name, %address, "broker is listening");
         }
-        let backups = match backups.zip(broker.as_ref()) {
-            Some((prepared, broker)) => prepared.start(broker, &mut configuration, &watched).await?,
-            None => Backups::default(),
-        };
-        let replica_set = broker.as_ref().and_then(RunningBroker::replica_set);
-        let named = configuration.named_connectors.iter().map(|named| &named.config);
-        let sources = configuration.connector.iter().chain(named).map(|it| (it.postgres.clone(), it.status.clone()));
-        let check = |set| AbortOnDropHandle::new(tokio::spawn(source_checks::run(set, sources.collect())));
-        let _source_checks = replica_set.clone().map(check);
-        let connectors = Connectors { watched: watched.clone(), replica_set, _source_checks, ..Connectors::default() };
-        let topic_creation =
-            broker.as_ref().and_then(|broker| initial_topics::create_as_leader(broker, configuration.initial_topics));
-        let subscriptions = Subscriptions::default();
-        let mut sidecar = Self { broker, connectors, subscriptions, backups, console, data_directory, topic_creation };
-        let own = sidecar.broker.as_ref();
-        if let Some(broker) = own {
+        let is_on_hold = backups.as_ref().is_some_and(backups::Prepared::is_on_hold);
+        let (mut own_backups, mut tasks) = (None, Vec::new());
+        let state = backups.as_ref().and_then(backups::Prepared::state);
+        let mut slots =
+            Arc::new(Slots::new(&configuration.backup, &configuration.connectors, None, watch::Sender::default()));
+        if let Some((broker, backups)) = broker.as_ref().zip(backups) {
+            direct_to(broker, &mut configuration);
+            backups.state().into_iter().for_each(|state| show_backups(&watched, state));
+            if let Some(guard) = guard {
+                tasks.push(guard.watch(source(broker)).await?);
+            }
+            if !is_on_hold {
+                (slots, own_backups) = backups.start(broker, &configuration.connectors).await?;
+            }
+            if let Some(set) = broker.replica_set() {
+                let sources =
+                    configuration.connectors.iter().map(|it| (it.config.postgres.clone(), it.config.status.clone()));
+                tasks.push(AbortOnDropHandle::new(tokio::spawn(source_checks::run(set, sources.collect()))));
+            }
+            tasks.extend(initial_topics::create_as_leader(broker, configuration.initial_topics.clone()));
             broker.internal_access().into_iter().for_each(|access| watched.log_in_through(access));
             watched.show_cluster(own_broker::cluster(broker));
             watched.broker_started(broker.observer());
         }
-        if let Some(config) = configuration.connector {
-            sidecar.connectors.start(None, config, own.filter(|_| !configuration.is_bootstrap_given));
+        let mut parts = Parts::default();
+        if is_on_hold {
+            tracing::warn!("{}", backups::restored::ON_HOLD);
+        } else {
+            for work in all_work(configuration, slots, state) {
+                work.show_in(&watched);
+                let part = parts.add(work, broker.as_ref().and_then(RunningBroker::replica_set));
+                if held.contains(&part.work.name()) { part.hold().await } else { part.start() }
+            }
         }
-        for NamedConnector { name, config, is_bootstrap_given } in configuration.named_connectors {
-            sidecar.connectors.start(Some(name), config, own.filter(|_| !is_bootstrap_given));
-        }
-        for subscription in configuration.subscriptions {
-            sidecar.subscriptions.start(subscription, own, &watched);
-        }
-        sidecar.connectors.pruning = pruning::start(&watched, sidecar.backups.destination.is_some());
         watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
-        Ok(sidecar)
+        Ok(Self { broker, parts, backups: own_backups, is_on_hold, watched, console, data_directory, tasks })
     }
 
     /// Address of the broker's first listener, connectable from this machine.
     pub(crate) fn broker_address(&self) -> Option<SocketAddr> {
         self.broker.as_ref().map(own_broker::address)
-    }
-
-    /// The broker and the console's view of the process, for a part that the caller runs itself.
-    pub(crate) fn parts(&self) -> (Option<&RunningBroker>, &Watched) {
-        (self.broker.as_ref(), &self.connectors.watched)
-    }
-
-    /// Whether the data directory was restored, so that nothing may reach PostgreSQL.
-    pub(crate) fn is_on_hold(&self) -> bool {
-        self.backups.is_on_hold
     }
 
     /// The console's URL, if there is one.
@@ -198,7 +207,7 @@ impl Sidecar {
 
     /// Has the console show the sagas of the service at this address.
     pub(crate) fn show_sagas(&self, url: String) {
-        self.connectors.watched.show_sagas(url);
+        self.watched.show_sagas(url);
     }
 
     /// Shows these traces in the console, if there is one.
@@ -222,26 +231,19 @@ impl Sidecar {
     /// # Errors
     /// Always, with the reason.
     pub(crate) async fn ended(&mut self) -> Result<()> {
-        let replica_set = self.connectors.replica_set.clone();
-        let (label, ended) = tokio::select! {
+        let replica_set = self.broker.as_ref().and_then(RunningBroker::replica_set);
+        let (work, mut error) = tokio::select! {
             biased;
             Some(reason) = async { Some(replica_set?.halted().await) } => return Err(reason.into()),
-            Some(ended) = self.connectors.next() => ended,
-            Some(error) = self.subscriptions.failure() => return Err(error),
-            else => return std::future::pending().await,
+            failure = self.parts.failure() => failure,
         };
-        let directory = self.data_directory.as_ref().filter(|_| label.uses_own_broker);
-        let error = match ended {
-            Ok(Ok(())) => anyhow!("the connector stopped unexpectedly"),
-            Ok(Err(error)) => match (&error, directory) {
-                (ConnectorError::Start(StartError::NoProgress { slot, .. }), Some(directory)) => {
-                    directory.explain(slot, &error)
-                }
-                _ => error.into(),
-            },
-            Err(error) => anyhow::Error::new(error).context(CRASHED),
-        };
-        Err(label.attribute(error))
+        if let Some(cause @ ConnectorError::Start(StartError::NoProgress { slot, .. })) = error.downcast_ref()
+            && matches!(work, Work::Connector(connector) if connector.uses_own_broker)
+            && let Some(directory) = &self.data_directory
+        {
+            error = directory.explain(slot, cause);
+        }
+        Err(work.name().attribute(error))
     }
 
     /// Prints what is running to standard error. Among JSON logs it is one more JSON line, so that parsers keep working.
@@ -251,7 +253,7 @@ impl Sidecar {
         let kafka = self.broker.as_ref().map(|_| listeners.collect::<Vec<_>>().join(", "));
         let data_directory = self.data_directory.as_ref().map(|directory| directory.path.display().to_string());
         let console = self.console_url();
-        let replica_set = self.connectors.replica_set.as_ref().map(|set| {
+        let replica_set = self.broker.as_ref().and_then(RunningBroker::replica_set).map(|set| {
             let status = set.status();
             format!("{}, node {}, on {}", status.name, status.node_id, set.peer_address())
         });
@@ -259,38 +261,32 @@ impl Sidecar {
         if !format.map_or_else(|| std::io::stderr().is_terminal(), |format| format == LogFormat::Human) {
             return tracing::info!(version, kafka, data_directory, console, replica_set, "pillion started");
         }
-        let connector = |label: &ConnectorLabel| match &label.name {
-            Some(name) => format!("{name}: {}", label.route),
-            None => label.route.clone(),
-        };
-        let mut connectors: Vec<String> = self.connectors.labels.values().map(connector).collect();
-        connectors.sort();
+        let mut parts: Vec<_> = self.parts.iter().filter_map(Work::banner_row).collect();
+        parts.extend(self.backups.as_ref().map(|backups| ("Backups", backups.destination.clone())));
+        parts.sort();
         let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
-        let rows = rows.chain([("Replica set", replica_set), ("Backups", self.backups.destination.clone())]);
-        let rows = rows.chain(connectors.into_iter().map(|connector| ("Connector", Some(connector))));
-        let rows = rows.chain(self.subscriptions.routes.iter().map(|route| ("Subscription", Some(route.clone()))));
+        let rows = rows.chain([("Replica set", replica_set)]).filter_map(|(name, value)| Some((name, value?)));
         let lines: String =
-            rows.filter_map(|(name, value)| Some(format!("  {name:16}{}\n", escaped(&value?)))).collect();
+            rows.chain(parts).map(|(name, value)| format!("  {name:16}{}\n", escaped(&value))).collect();
         telemetry::write_stderr(&format!("\npillion {version} started. Press Ctrl-C to stop it.\n{lines}"));
     }
 
-    /// Stops the connectors, then the broker.
+    /// Stops the parts, takes a single node's last backup, and stops the broker.
     ///
     /// # Errors
     /// What the connectors could not finish; the broker is stopped all the same.
-    pub(crate) async fn stop(mut self) -> Result<()> {
-        let mut outcome = Ok(());
-        drop(self.topic_creation.take());
-        self.connectors.watched.stopping();
-        self.connectors.pruning.shutdown().await;
-        self.backups.stop().await;
-        self.connectors.stop.cancel();
-        self.subscriptions.stop().await;
-        while let Some((label, ended)) = self.connectors.next().await {
-            let ended = ended.context(CRASHED).and_then(|ended| ended.context("the connector did not stop cleanly"));
-            outcome = outcome.and(ended.map_err(|error| label.attribute(error)));
-        }
+    pub(crate) async fn stop(self) -> Result<()> {
+        drop(self.tasks);
+        self.watched.stopping();
+        let mut outcome = self.parts.stop().await;
         if let Some(broker) = self.broker {
+            if let Some(backups) = self.backups {
+                // A member's peers have its records, and wait for its handover.
+                if broker.replica_set().is_none() {
+                    backups.take_last(&broker).await;
+                }
+                backups.stop().await;
+            }
             let closed = broker.shutdown().await.context("the broker did not stop cleanly");
             outcome = outcome.and(closed);
         }
@@ -301,15 +297,36 @@ impl Sidecar {
     }
 }
 
+/// Resolves the cluster of every connector and subscription that has no `bootstrap.servers`.
+fn direct_to(broker: &RunningBroker, configuration: &mut Configuration) {
+    configuration.direct_connectors(|servers, security| own_broker::direct_to(broker, servers, security));
+    for Subscription { config, .. } in configuration.subscriptions.iter_mut().filter(|it| it.uses_own_broker) {
+        own_broker::direct_to(broker, &mut config.bootstrap_servers, &mut config.security);
+    }
+}
+
+/// The parts of a configuration, in the order in which they start.
+fn all_work(
+    Configuration { connectors, subscriptions, .. }: Configuration,
+    slots: Arc<Slots>,
+    state: Option<watch::Receiver<BackupState>>,
+) -> Vec<Work> {
+    let mut all = vec![Work::SlotCopies(slots)];
+    all.extend(connectors.iter().cloned().map(Box::new).map(Work::Connector));
+    all.extend(subscriptions.into_iter().map(|it| Work::Subscription(it.config.into(), SubscriptionStatus::default())));
+    let pruning = connectors.iter().filter_map(|connector| Pruning::new(connector, &connectors, state.clone()));
+    all.extend(pruning.map(Arc::new).map(Work::Pruning));
+    all
+}
+
 /// Whether the console requires a login.
 ///
 /// # Errors
 /// When `ui.login=true`, but nothing could check a password.
-fn has_login(configuration: &Configuration) -> Result<bool> {
+pub(crate) fn has_login(configuration: &Configuration) -> Result<bool> {
     let wanted = configuration.console_options.login;
     let Some(broker) = &configuration.broker else {
-        let first =
-            configuration.connector.as_ref().or(configuration.named_connectors.first().map(|named| &named.config));
+        let first = configuration.connectors.first().map(|it| &it.config);
         let first = first.map(|it| &it.security).or(configuration.subscriptions.first().map(|it| &it.config.security));
         if wanted == Some(true) && first.is_none_or(|first| first.mechanism().is_none()) {
             bail!(
@@ -356,74 +373,19 @@ impl DataDirectory {
     }
 }
 
-impl ConnectorLabel {
-    /// Adds the connector's name to its error, if it has one.
-    fn attribute(&self, error: anyhow::Error) -> anyhow::Error {
-        match &self.name {
-            Some(name) => error.context(format!("connector {name}")),
-            None => error,
-        }
-    }
-}
-
-impl Connectors {
-    /// Starts one; `broker` takes the place of its brokers.
-    fn start(&mut self, name: Option<String>, mut config: ConnectorConfig, broker: Option<&RunningBroker>) {
-        if let Some(broker) = broker {
-            own_broker::direct_to(broker, &mut config.bootstrap_servers, &mut config.security);
-        }
-        let span = match &name {
-            Some(name) => tracing::error_span!(target: LOG_CONTEXT, "connector", name),
-            None => tracing::Span::none(),
-        };
-        let brokers = config.bootstrap_servers.join(",");
-        span.in_scope(|| {
-            tracing::info!(database = %config.postgres, slot = config.slot, broker = brokers, "connector is starting");
-        });
-        let (bootstrap_servers, security) = (config.bootstrap_servers.clone(), config.security.clone());
-        self.watched.show_cluster(Cluster { bootstrap_servers, security });
-        self.watched.connector_started(WatchedConnector {
-            name: name.clone().unwrap_or_else(|| "default".to_owned()),
-            status: config.status.clone(),
-            config: Arc::new(config.clone()),
-        });
-        let mut route = format!("{}, slot {}, to {brokers}", config.postgres, config.slot);
-        if config.capture.is_enabled() {
-            route.push_str(&format!(", topics {}.*", config.capture.topic_prefix()));
-        }
-        let (replica_set, stop) = (self.replica_set.clone(), self.stop.clone());
-        let running = async move {
-            match replica_set {
-                Some(set) => Connector::run_while_leader(config, &set.status().name, set.leadership(), stop).await,
-                None => Connector::run_on_thread(config, stop).await,
-            }
-        };
-        let task = self.tasks.spawn(running.instrument(span));
-        self.labels.insert(task.id(), ConnectorLabel { name, route, uses_own_broker: broker.is_some() });
-    }
-
-    /// The next one that ends; `None` when none is left. Dropping the future takes nothing.
-    async fn next(&mut self) -> Option<(ConnectorLabel, Result<Result<(), ConnectorError>, JoinError>)> {
-        let (id, ended) = match self.tasks.join_next_with_id().await? {
-            Ok((id, ended)) => (id, Ok(ended)),
-            Err(error) => (error.id(), Err(error)),
-        };
-        Some((self.labels.remove(&id).unwrap_or_default(), ended))
-    }
-}
-
 /// Runs a configuration until `stop` is cancelled or a part cannot go on; stops in order either way. SIGHUP has it read
 /// anew by `reread`.
 pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: CancellationToken) -> Result<()> {
     let mut reloading = Reloading::new(reread, configuration.fixed.clone())?;
-    let mut sidecar = Sidecar::start(configuration).await?;
+    let Some(admitted) = stop.run_until_cancelled(Admitted::wait(configuration)).await else { return Ok(()) };
+    let mut sidecar = Sidecar::start_admitted(admitted?, &[]).await?;
     let mut recorder = sidecar.data_directory.as_ref().map(|directory| failures::Recorder::new(&directory.path));
     let outcome = match sidecar.announce().map(|()| sidecar.print_banner()) {
         Ok(()) => loop {
             if let Some(recorder) = &mut recorder {
-                recorder.record(&sidecar.connectors.watched, None).await;
+                recorder.record(sidecar.parts.iter().filter_map(Work::failure_entry), None).await;
             }
-            let has_clients = !sidecar.connectors.labels.is_empty() || !sidecar.subscriptions.routes.is_empty();
+            let has_clients = sidecar.parts.iter().any(|work| work.failure_entry().is_some());
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),
                 ended = sidecar.ended() => break ended,
@@ -438,7 +400,13 @@ pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: Canc
         Err(error) => Err(error),
     };
     if let Some(recorder) = &mut recorder {
-        recorder.record(&sidecar.connectors.watched, outcome.as_ref().err()).await;
+        recorder.record(sidecar.parts.iter().filter_map(Work::failure_entry), outcome.as_ref().err()).await;
+    }
+    // A failure may mean that this directory is stale, so it must not become the newest backup.
+    if outcome.is_err()
+        && let Some(backups) = sidecar.backups.take()
+    {
+        backups.stop().await;
     }
     let stopped = sidecar.stop().await;
     outcome.and(stopped)

@@ -123,9 +123,9 @@ def drain(servers, rounds, scale):
     write_backlog(sender.url, count)
     consume(services.reader(broker.address), count)
     file = receiver.folder / "postgres" / "rows"
-    for side in alternating(["pillion", "COPY"], rounds):
+    for turn, side in enumerate(alternating(["pillion", "COPY"], rounds)):
         database.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
-        flags = servers.subscription("service", receiver, UNLIMITED)
+        flags = servers.subscription(f"service{turn}", receiver, UNLIMITED)
         database.execute("CHECKPOINT")
         if side == "COPY":
             database.execute(f"COPY received_events ({DELIVERED_COLUMNS}) FROM '{file}'")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs delivery.py, after installing its drivers into the peers' cache.
+# Runs delivery.py or the script in $BENCHMARK, after installing its drivers into the peers' cache.
 #
 #   tests/benchmarks/delivery.sh PILLION [--help]
 set -euo pipefail
@@ -11,4 +11,4 @@ if ! cmp --silent "$here/requirements.txt" "$venv/requirements.txt"; then
   "$venv/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/requirements.txt"
   cp "$here/requirements.txt" "$venv"
 fi
-exec "$venv/bin/python" -B "$here/delivery.py" "$@"
+exec "$venv/bin/python" -B "$here/${BENCHMARK:-delivery.py}" "$@"

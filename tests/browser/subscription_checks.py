@@ -32,7 +32,7 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
             sql(f"""select received_events_fail({seq}, 'card declined: {HOSTILE * 9}');
                     update received_events set retry_at = now() + '1 hour' where seq = {seq}""")
             await page.open("")
-            await page.shows(HOSTILE, ".notice.bad")
+            await page.shows(HOSTILE, ".problem")
             await page.fits("overview-subscription")
             await page.click("Subscriptions", "nav a")
             await page.shows("Subscriptions", "h1")
@@ -65,7 +65,7 @@ async def check_a_connector_shows_its_scheduled_events(browser, program, picture
                values (gen_random_uuid(), 'order', '1', 'Unknown', now())""")
         for page in pages(browser, pillion.url, pictures):
             await page.open("")
-            await page.click("default", ".notice.bad a")
+            await page.click("default", ".problem a")
             await page.shows("Scheduled events", "h2")
             await page.shows("known_type", ".notice.bad")
             await page.fits("scheduled-events")

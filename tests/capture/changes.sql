@@ -61,7 +61,11 @@ UPDATE toasted_full SET id = 2;
 DELETE FROM toasted_full;
 
 TRUNCATE customers, full_identity;
+INSERT INTO partitioned VALUES (4, 'eu', 'fourth');
 -- step
+DROP TABLE partitioned_eu;
+TRUNCATE partitioned_us;
+INSERT INTO partitioned VALUES (5, 'us', 'fifth');
 ALTER TABLE altered ADD added integer NOT NULL DEFAULT 5;
 INSERT INTO altered VALUES (2, 'kept', 'dropped', 2, 'renamed', 'ok', 6);
 -- step

@@ -79,8 +79,7 @@ def publish(pillion, folder, database, bootstrap, scenarios):
     with ExitStack() as stack:
         connectors = {}
         for name, properties in scenarios.items():
-            # Debezium does not resynchronize a table after a truncate that has no record.
-            flags = ["--auto-init", "--set=on.error=dead-letter", "--set=resync.mode=report"]
+            flags = ["--auto-init", "--set=on.error=dead-letter"]
             connectors[name] = start(pillion, folder, database.url, bootstrap, properties, *flags)
             stack.callback(connectors[name].kill)
 

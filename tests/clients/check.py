@@ -11,6 +11,7 @@ import time
 import kafka_tools
 from group_check import GroupCheck
 from programs import ConsoleTools, Kcat, Program
+from restore_check import check_restore
 from transaction_check import TransactionCheck
 
 # What a program cannot do, or not say.
@@ -30,6 +31,9 @@ def made(name, command):
 
 def checks(name, program, bootstrap):
     """What is checked of one program: names, and what to call."""
+    if bootstrap == "restore":
+        yield "a group outlives two lost volumes", lambda: check_restore(program)
+        return
     yield "group, members join and leave", GroupCheck(bootstrap, [program], [program, program], partitions=4).run
     if name == "kafka-tools":
         for what, check in kafka_tools.CHECKS.items():
@@ -63,7 +67,7 @@ def main():
         note = f" (no transactions: {program.no_transactions})" if program.is_ours and program.no_transactions else ""
         verdicts.append(report(name, program.version(), checks(name, program, bootstrap), note))
     mixed = {name: programs[name] for name in TOGETHER if name in programs}
-    if len(mixed) > 1:
+    if len(mixed) > 1 and bootstrap != "restore":
         clients = list(mixed.values())
         check = GroupCheck(bootstrap, clients, clients, partitions=2 * len(clients))
         verdicts.append(report("together", ", ".join(mixed), [("one topic, one group", check.run)]))

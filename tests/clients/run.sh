@@ -6,6 +6,7 @@
 #   pillion broker --data-dir DIR --listen 127.0.0.1:0 --set num.partitions=3     prints HOST:PORT
 #   tests/clients/run.sh HOST:PORT                          all of them
 #   tests/clients/run.sh HOST:PORT kafkajs sarama           these
+#   PILLION=PROGRAM tests/clients/run.sh restore kafkajs    these outlive the lost volume of a broker that it starts
 #   tests/clients/run.sh list                               their names
 #   tests/peers/with.sh kafka -- tests/clients/run.sh HOST:PORT kafka-tools
 #       Kafka's own command-line tools, by a command that runs a class out of Kafka's jars

@@ -2,7 +2,7 @@
 # Removes the images pillion:demo and pillion-saga:demo, and checks that a plain `docker compose up` builds them and runs a
 # saga. It then writes a bad outbox row, places orders of both styles, some of which must be compensated, registers
 # customers, one while that service's database is paused, and reads the traces from Jaeger. The orders must survive `down`
-# and `up`. replicas.sh then checks the profile `replicas`.
+# and `up`, and the loss of the broker's volume. replicas.sh then checks the profile `replicas`.
 #
 #   tests/compose/run.sh                       needs docker with compose v2, python3 and curl
 #   KEEP=1 tests/compose/run.sh                leaves it running, for a look around
@@ -79,5 +79,6 @@ docker compose up --wait --wait-timeout 600
 kept=$(completed_sagas)
 [ "$placed" = "$kept" ] || fail "$placed sagas were completed before down, and $kept after up"
 docker compose run --rm orders
+[ -n "${BROKER:-}" ] || python3 tests/compose/lost_volume.py
 
 PREBUILT=1 tests/compose/replicas.sh

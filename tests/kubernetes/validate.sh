@@ -31,10 +31,12 @@ refuses() {
 }
 
 accepts single-node
+accepts unattended --values deploy/helm/unattended.yaml
 accepts two-members --set replicas=2,cluster.secret=arbiter
 accepts every-value --values tests/kubernetes/values.yaml
 # Helm reads the numbers of a values file as floats, and would print this one as 1.073741824e+09.
 grep -q '"log.retention.bytes" = 1073741824$' "$directory/every-value.yaml"
+grep -q '"backup.restore" = "if-empty"$' "$directory/every-value.yaml"
 grep -q 'topology.kubernetes.io/zone' "$directory/two-members.yaml"
 grep -q 'kind: NetworkPolicy' "$directory/two-members.yaml"
 

@@ -1,6 +1,6 @@
 # Sets every value of the chart, for a replica set with TLS and SCRAM.
 replicas: 3
-image: { repository: registry.example.com/pillion, tag: "0.2.0" }
+image: { repository: registry.example.com/pillion, tag: "0.3.0" }
 imagePullSecrets: [{ name: registry }]
 cluster: { secret: databases, key: pillion }
 connectors:
@@ -21,6 +21,8 @@ env:
     valueFrom:
       secretKeyRef: { name: pillion-users, key: users }
 tlsSecret: pillion-tls
+backup: { url: /var/backups/pillion/shop, secret: bucket, claim: backups, restore: if-empty }
+serviceAccountName: pillion
 storage: { size: 20Gi, className: encrypted }
 resources:
   limits: { memory: 256Mi }

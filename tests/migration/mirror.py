@@ -6,7 +6,6 @@ settings, and a group offset that skips nothing. A Kafka Connect file sink reads
 
 import argparse
 import json
-import re
 import sys
 from collections import Counter
 from contextlib import ExitStack
@@ -32,8 +31,7 @@ def connect(name, class_name, log, *arguments):
 
 
 def documented_configuration(old, new):
-    page = (TESTS.parent / "docs/kafka.md").read_text()
-    text = re.search(r"`mirror.properties`:\n\n```properties\n(.*?)```", page, re.DOTALL)[1]
+    text = (TESTS.parent / "deploy/mirror.properties").read_text()
     return text.replace("old-broker:9092", old.address).replace("new-broker:9092", new.address)
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows the README's quick start, then its main command, and times each step.
+"""Follows the README's quick start, and times each step.
 
     tests/newcomer/run.py [--clone] [PILLION]
 
@@ -21,15 +21,14 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "peers"))
 
-from harness import Failed, Postgres, Program, free_ports, run, tail, wait_for  # noqa: E402
+from harness import Failed, Program, free_ports, run, tail, wait_for  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 INSTALL = "cargo install --locked --path pillion"
-DEV = "pillion dev"
-DATABASE = "postgresql://postgres@localhost/shop"
-RUN = f"pillion run --postgres {DATABASE} --auto-init --set on.error=dead-letter --set on.failure=pause"
+INIT = "pillion init"
+DEV = "pillion dev --config pillion.toml"
 READ = r"pillion consume outbox.event.order --read-committed --wait --count 1 --format '%k %s\n'"
-TAKE = "SELECT type, key, payload FROM received_events_take();"
+TAKE = "SELECT type, key, payload FROM pillion.received_events_take()"
 EVENT = '42 {"total": 100}'
 
 
@@ -51,12 +50,12 @@ class Way:
         print(f"{taken:8.2f} s  {what:<22} {typed.splitlines()[0]}", flush=True)
         return result
 
-    def send(self, url):
+    def send(self):
         """Runs the quick start's psql command."""
-        found = re.search(r'^psql "\$DATABASE_URL".*?(?=\n```)', self.readme, re.DOTALL | re.MULTILINE)
+        found = re.search(r"^\. \.pillion-dev/env\npsql .*?(?=\n```)", self.readme, re.DOTALL | re.MULTILINE)
         if not found:
             raise Failed("README.md has no command that sends an event")
-        self.step("send an event", found[0], lambda: run(["sh", "-c", found[0]], {"DATABASE_URL": url}))
+        self.step("send an event", found[0], lambda: run(["sh", "-c", found[0]]))
 
 
 def install(way, folder):
@@ -100,35 +99,25 @@ def serving(way, typed, command, log):
         raise Failed(f"pillion ended with {server.process.returncode}: {tail(log)}")
 
 
-def take(url):
+def take():
     """Receives the first event with SQL."""
     def taken():
-        return subprocess.run(["psql", "-XAt", url, "-c", TAKE], capture_output=True, text=True, check=False).stdout
+        script = f'. .pillion-dev/env && psql "$DATABASE_URL" -XAtc "{TAKE}"'
+        return subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False).stdout
     row = wait_for("an event in received_events", taken, 60, 0.02).strip()
     if row != 'OrderPlaced|42|{"total": 100}':
         raise Failed(f"received another event: {row}")
 
 
 def quick_start(way, pillion, folder):
+    os.chdir(folder)
+    way.step("create a project", INIT, lambda: run([pillion, *INIT.split()[1:]]))
     log = pathlib.Path(folder, "dev.log")
     with serving(way, DEV, [pillion, *DEV.split()[1:]], log) as broker:
-        printed = re.compile(r"^PostgreSQL +(\S+)\n", re.MULTILINE)
-        url = wait_for("the database's URL", lambda: printed.search(log.read_text(encoding="utf-8")), 60, 0.02)[1]
-        way.send(url)
+        wait_for("the database's URL", pathlib.Path(".pillion-dev/env").exists, 60, 0.02)
+        way.send()
         way.step("consume it", READ, lambda: read(pillion, broker))
-        way.step("receive it with SQL", TAKE, lambda: take(url))
-
-
-def main_command(way, pillion, folder):
-    postgres = Postgres(folder)
-    try:
-        postgres.query("DROP TABLE outbox")
-        command = [pillion, *RUN.replace(DATABASE, postgres.url).split()[1:], "--data-dir", f"{folder}/data"]
-        with serving(way, RUN, command, f"{folder}/run.log") as broker:
-            way.send(postgres.url)
-            way.step("consume it", READ, lambda: read(pillion, broker))
-    finally:
-        postgres.stop()
+        way.step("receive it with SQL", TAKE, take)
 
 
 def main():
@@ -143,7 +132,6 @@ def main():
         pillion = install(way, folder) if asked.clone else os.path.abspath(asked.pillion)
         quick_start(way, pillion, folder)
         print(f"{way.spent:8.2f} s  of waiting, from {'a clone' if asked.clone else 'the program'} to the first event")
-        main_command(way, pillion, folder)
     except Failed as failure:
         raise SystemExit(f"FAILED: {failure}") from None
     finally:

@@ -108,7 +108,8 @@ class Installation(unittest.TestCase):
 class Portable(Installation):
     def test_archive(self):
         run(["tar", "-xzf", package("*.tar.gz"), "--strip-components=1"])
-        self.assertTrue((self.home / "share/man/pillion.1").is_file())
+        self.assertTrue((self.home / "share/man/man1/pillion.1").is_file())
+        self.assertTrue((self.home / "docs/project.md").is_file())
         self.check_main_job(self.home / "pillion")
 
     def test_wheel(self):

@@ -12,6 +12,7 @@ receivers:
   otlp:
     protocols:
       grpc: { endpoint: "127.0.0.1:${env:JAEGER_OTLP}" }
+      http: { endpoint: "127.0.0.1:${env:JAEGER_OTLP_HTTP}" }
 exporters:
   jaeger_storage_exporter: { trace_storage: memory }
 service:

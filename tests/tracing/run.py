@@ -67,7 +67,7 @@ class Backend:
     def __init__(self, directory):
         self.tls = certificates(directory)
         names = ["OTLP_GRPC", "OTLP_HTTP", "OTLP_GRPC_TLS", "OTLP_HTTP_TLS", "JAEGER_OTLP", "JAEGER_HTTP", "JAEGER_GRPC"]
-        self.ports = {name: free_port() for name in names}
+        self.ports = {name: free_port() for name in [*names, "JAEGER_OTLP_HTTP"]}
         self.metrics = os.path.join(directory, "metrics.jsonl")
         self.environment = {**os.environ, **self.ports, "METRICS_FILE": self.metrics, "PEM": directory}
         self.log = open(os.path.join(directory, "backend.log"), "w")

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
+use crate::expiry::Store;
 use crate::reloading::{Loader, Reloading};
 use crate::trust::Trust;
 use crate::verifier::Verifier;
@@ -41,6 +42,9 @@ impl Loader for ClientSettings {
     }
 
     fn build(&self, (trusted, own): &Self::Content) -> Result<Self::Value, TlsError> {
+        if let Some(store) = &self.key_store {
+            Store::Keys(store.clone()).register();
+        }
         let trust = match &self.trust {
             TrustSource::Store(store) => Trust::parse(store, trusted)?,
             TrustSource::Fixed(trust) => trust.clone(),

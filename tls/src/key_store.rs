@@ -63,6 +63,10 @@ impl KeyStore {
         self.parse(&self.read()?)
     }
 
+    pub(crate) fn source(&self) -> &Source {
+        &self.chain
+    }
+
     pub(crate) fn error(&self, kind: ErrorKind) -> TlsError {
         self.chain.error(kind)
     }

@@ -13,6 +13,7 @@ mod algorithms;
 mod certificate;
 mod client;
 mod error;
+mod expiry;
 mod key_store;
 mod pem;
 mod pkcs12;
@@ -36,6 +37,7 @@ pub use trust_store::TrustStore;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::client::{ClientSettings, ReloadingClientConfig, TrustSource};
+    pub use crate::expiry::{Expiring, Store, expiring};
     pub use crate::key_store::identity;
     pub use crate::trust::Trust;
     pub use crate::verifier::Verifier;

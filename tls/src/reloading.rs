@@ -36,6 +36,10 @@ impl<L: Loader> Reloading<L> {
         Ok(Self { loader, loaded, reported: Mutex::new(None) })
     }
 
+    pub(crate) fn loader(&self) -> &L {
+        &self.loader
+    }
+
     pub(crate) fn current(&self) -> L::Value {
         self.loaded.0.read().0.clone()
     }

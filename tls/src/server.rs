@@ -7,6 +7,7 @@ use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
 
+use crate::expiry::{Store, warn_of_expiry};
 use crate::reloading::{Loader, Reloading};
 use crate::trust::{MARK_AS_CA, Trust};
 use crate::verifier::ClientVerifier;
@@ -106,10 +107,12 @@ impl Loader for ServerSettings {
     fn build(&self, (own, trusted): &Self::Content) -> Result<Self::Value, TlsError> {
         let identity = self.key_store.parse(own)?;
         identity.certificate().check_validity(SystemTime::now()).map_err(|kind| self.key_store.error(kind))?;
+        Store::Keys(self.key_store.clone()).register();
         let builder = self.protocols.builder(ServerConfig::builder_with_provider)?;
         let mut config = builder
             .with_client_cert_verifier(self.client_verifier(trusted.as_deref())?)
             .with_cert_resolver(identity.resolver());
+        warn_of_expiry();
         config.alpn_protocols.clone_from(&self.alpn_protocols);
         if self.client_auth == ClientAuth::None {
             config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);

@@ -41,6 +41,11 @@ impl Source {
         &self.setting
     }
 
+    /// The setting, with its file if it has one.
+    pub(crate) fn name(&self) -> String {
+        self.path().map_or_else(|| self.setting.clone(), |path| format!("{} ({})", self.setting, path.display()))
+    }
+
     fn path(&self) -> Option<&Path> {
         match &self.location {
             Location::File(path) => Some(path),

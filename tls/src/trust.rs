@@ -9,6 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::X509Version;
 
 use crate::algorithms::{VERIFYING_BITS_MAX, unsupported_key};
+use crate::expiry::Store;
 use crate::{ErrorKind, TlsError, TrustStore};
 
 /// The fix for a CA certificate that is not marked as one. It keeps the name and the key, so issued certificates stay valid.
@@ -37,6 +38,7 @@ impl Trust {
     }
 
     pub(crate) fn parse(store: &TrustStore, content: &[u8]) -> Result<Self, TlsError> {
+        Store::Trusted(store.clone()).register();
         Self::of_certificates(store.certificates(content)?).map_err(|kind| store.error(kind))
     }
 

@@ -40,6 +40,10 @@ impl TrustStore {
         if roots.is_empty() { Err(self.error(ErrorKind::NoCertificate)) } else { Ok(roots) }
     }
 
+    pub(crate) fn source(&self) -> &Source {
+        &self.source
+    }
+
     pub(crate) fn error(&self, kind: ErrorKind) -> TlsError {
         self.source.error(kind)
     }

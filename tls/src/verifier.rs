@@ -29,6 +29,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::nom::Parser;
 use x509_parser::x509::X509Version;
 
+use crate::expiry::note_issuers;
 use crate::trust::{MARK_AS_CA, Trust, is_self_issued};
 
 #[derive(Clone, Copy)]
@@ -94,6 +95,7 @@ impl ServerCertVerifier for Verifier {
         if self.checks_host_name {
             verify_host(trust, certificate, intermediates, host)?;
         }
+        note_issuers(intermediates.iter().chain([certificate]));
         Ok(ServerCertVerified::assertion())
     }
 
@@ -158,6 +160,7 @@ impl ClientCertVerifier for ClientVerifier {
             (None, Some(chains)) => chains.verify_client_cert(certificate, intermediates, now),
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
+        .inspect(|_| note_issuers(intermediates.iter().chain([certificate])))
         .map_err(|error| explained(error, &self.trust, certificate, intermediates))
     }
 

@@ -77,6 +77,13 @@ pub fn java_properties(text: &str) -> impl Iterator<Item = Option<(String, Strin
     Entries { characters: text.chars().peekable() }
 }
 
+/// The text of `tracingspancontext` for baggage without a trace.
+pub fn format_baggage(baggage: &str) -> String {
+    let mut text = format!("{BAGGAGE}=");
+    escape_into(baggage, &mut text);
+    text
+}
+
 fn as_headers(entries: &[(String, String)]) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
     entries.iter().map(|(key, value)| (key.as_str(), Some(value.trim_end().as_bytes())))
 }

@@ -32,6 +32,7 @@ mod log_pipeline;
 mod log_queue;
 mod loggers;
 mod metric_pipeline;
+mod negotiation;
 mod pipeline;
 mod recent;
 mod record_tracer;
@@ -169,9 +170,10 @@ pub fn init(service_name: &str, service_version: &str) -> Result<TelemetryGuard,
 /// [`init`] with settings read elsewhere.
 pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, TelemetryError> {
     settings.propagators.put_in_force();
-    let pipeline = SpanPipeline::start(settings)?;
-    let metrics = MetricPipeline::start(settings)?;
-    let logs = LogPipeline::start(settings)?;
+    let mut warnings = settings.warnings.clone();
+    let pipeline = or_disabled(SpanPipeline::start(settings), &mut warnings)?;
+    let metrics = or_disabled(MetricPipeline::start(settings), &mut warnings)?;
+    let logs = or_disabled(LogPipeline::start(settings), &mut warnings)?;
     let (lines, replace_filter, filter_warning) = layers::logs(settings);
     let records = logs.as_ref().map(|logs| layers::log_records(logs.bridge(), &settings.log_filter));
     let (records, replace_records_filter) = records.unzip();
@@ -184,7 +186,7 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
         .map_err(|_| TelemetryError::AlreadyInitialised)?;
     loggers::begin(if filter_warning.is_some() { "info" } else { &settings.log_filter });
     LOG_FILTER.get_or_init(|| std::iter::once(replace_filter).chain(replace_records_filter).collect());
-    for warning in settings.warnings.iter().chain(&filter_warning) {
+    for warning in warnings.iter().chain(&filter_warning) {
         tracing::warn!("{warning}");
     }
     if let Some(pipeline) = &pipeline {
@@ -200,6 +202,19 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
         opentelemetry::global::set_meter_provider(metrics.provider().clone());
     }
     Ok(TelemetryGuard { pipeline, metrics, logs })
+}
+
+/// An exporter can fail with valid settings, for example on a system without CA certificates.
+fn or_disabled<P>(
+    started: Result<Option<P>, TelemetryError>,
+    warnings: &mut Vec<String>,
+) -> Result<Option<P>, TelemetryError> {
+    let Err(error @ TelemetryError::Exporter { .. }) = started else { return started };
+    warnings.push(format!(
+        "{}; nothing is exported to it. For https, install CA certificates or set OTEL_EXPORTER_OTLP_CERTIFICATE",
+        crate::causes::text(&error)
+    ));
+    Ok(None)
 }
 
 /// Checks a filter of log lines, as `info,pillion_cdc=debug`.

@@ -25,6 +25,7 @@ use crate::api::network::{Frame, MemoryShare, Responder};
 use crate::config::MemoryBudget;
 use crate::security::{Access, Denied, Operation, Resource};
 use crate::state::BrokerState;
+use crate::state::rejoining::ClientName;
 pub(crate) use resources::RequestResources;
 
 /// The place of Produce in [`APIS`].
@@ -210,6 +211,10 @@ impl Call {
     /// The request's version.
     pub(crate) fn version(&self) -> i16 {
         self.header.api_version
+    }
+
+    pub(crate) fn client_name(&self) -> ClientName {
+        ClientName { id: self.header.client_id.clone(), address: self.session.peer.ip() }
     }
 
     /// The connection's permissions, for filtering listings and for checks after the call is gone.

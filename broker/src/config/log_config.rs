@@ -18,6 +18,8 @@ pub(crate) struct LogConfig {
     pub(crate) index_interval_bytes: u32,
     /// How far a busy log's file is grown ahead of its end at most, in bytes; 0 grows it by each append.
     pub(crate) grow_ahead_bytes: u64,
+    /// Whether records are acknowledged before they are synced.
+    pub(crate) is_async: bool,
     /// Records after which a sync is due even when nobody waits for one (`flush.messages`).
     pub(crate) flush_messages: i64,
     /// Milliseconds after which a sync is due even when nobody waits for one (`flush.ms`).
@@ -53,6 +55,7 @@ impl Default for LogConfig {
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             grow_ahead_bytes: 1 << 20,
+            is_async: false,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             retention_ms: WEEK_MS,
@@ -99,6 +102,7 @@ impl LogConfig {
             // Where nobody waits for a sync a quicker one is worth nothing, and behind a burst growing a file and cutting
             // it at its roll each waited half a second for the disk.
             grow_ahead_bytes: if durability == Durability::Sync { topic.volume().preallocation_bytes() } else { 0 },
+            is_async: durability == Durability::Async,
             flush_messages: topic.flush_messages(),
             flush_ms: topic.flush_ms(),
             retention_ms: topic.retention_ms(),

@@ -83,11 +83,14 @@ pub(crate) enum Event {
     /// This follower has every record, and every log start, that the leader of `epoch` had when it connected.
     Verified { epoch: i32 },
     /// The result of [`Action::Compare`]. `standing` is the donor's, or `None` if the comparison failed.
-    Compared { epoch: i32, standing: Option<Standing>, has_copied: bool },
+    /// `has_more` means that it has found records which it could not copy.
+    Compared { epoch: i32, standing: Option<Standing>, has_copied: bool, has_more: bool },
     /// The dynamic values of [`Settings::floor`] and [`Settings::elects_uncleanly`] have changed.
     Reconfigured { floor: usize, elects_uncleanly: bool },
     /// Whether this member can connect to its connectors' databases; `None` while nobody needs to know.
     SourcesChecked(Option<bool>),
+    /// Whether this process has a critical problem. The peers only display that.
+    ProblemsChecked(bool),
     /// An operator's command, which gets exactly one [`Action::Answer`] with the same `id`.
     Command { id: u64, command: Command },
     /// The process is to stop. The runtime continues as usual until [`Action::Stop`], at most one session timeout
@@ -189,8 +192,8 @@ pub(crate) enum Refusal {
     #[error(
         "the data directory belongs to cluster {own}, but the replica set in PostgreSQL is cluster {found}. Check \
          --cluster and cluster.name. To join that set without this data, start with an empty data directory. If the \
-         set should have this data, stop its members, empty their data directories, delete its row from \
-         pillion_replica_sets, and start this node first"
+         set should have this data, stop its members, move their data directories aside, delete its row from \
+         pillion_replica_sets, and start this node first. Then run `pillion outbox audit`"
     )]
     OtherCluster { own: String, found: String },
     #[error(

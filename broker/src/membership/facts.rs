@@ -24,6 +24,7 @@ pub(super) struct Facts {
     /// The earliest time for the next [`Action::Rebuild`], so that a broken disk does not keep the set busy.
     pub(super) rebuild_due_ms: u64,
     pub(super) reaches_sources: Option<bool>,
+    pub(super) has_critical_problem: bool,
     /// The deadline of a shutdown.
     pub(super) stop_due_ms: Option<u64>,
 }
@@ -36,6 +37,7 @@ impl Facts {
             integrity: Integrity::new(is_in_doubt, was_out_of_sync),
             is_full: false,
             reaches_sources: None,
+            has_critical_problem: false,
             settings,
             register: Register::new(saved),
             peers: Peers::default(),

@@ -281,6 +281,7 @@ impl Leadership {
             successor: self.handover.filter(|handover| handover.is_drained).map(|handover| handover.successor),
             unreachable: unreachable.map(|(applicant, _)| applicant.peer_address.clone()).collect(),
             waits_for: self.waits_for(at),
+            would_lose_records: self.recovery.as_ref().is_some_and(|recovery| !recovery.blockers(at).is_empty()),
         }
     }
 }

@@ -124,6 +124,12 @@ impl Machine {
         self.status.as_ref()
     }
 
+    /// The cluster that this node's data belongs to; `None` while it has none.
+    pub(crate) fn cluster_id(&self) -> Option<&String> {
+        let Facts { register, settings, .. } = &self.facts;
+        register.latest().map(|row| &row.cluster_id).or((!settings.is_empty).then_some(&settings.cluster_id))
+    }
+
     pub(crate) fn view(&self) -> View {
         let (node_id, arbiter) = (self.facts.settings.member.node_id, self.facts.arbiter());
         let Some(at) = self.facts.situation() else { return View { node_id, arbiter, ..View::default() } };
@@ -147,6 +153,13 @@ impl Machine {
             is_reachable: self.is_reachable,
             leader_lacks_sources: at.peers.condition(at.row.leader).is_some_and(|it| it.reaches_sources == Some(false)),
             waiting_for,
+            critical_peers: at
+                .peers
+                .running()
+                .filter(|it| it.has_critical_problem)
+                .map(|it| it.member.node_id)
+                .collect(),
+            would_lose_records: own.as_ref().or(at.leader()).is_some_and(|leading| leading.would_lose_records),
             missing_protections: missing.filter(|(_, missing)| !missing.is_empty()).collect(),
             node_id,
             role: self.term.leadership().map_or(follower, Leadership::role),
@@ -194,9 +207,12 @@ impl Machine {
                 _ => {}
             },
             Event::Resigned { epoch } if own_epoch == Some(epoch) => self.term = Term::Follower(None),
-            Event::Compared { epoch, standing, has_copied } if own_epoch == Some(epoch) => {
+            Event::Compared { epoch, standing, has_copied, has_more } if own_epoch == Some(epoch) => {
                 let (now_ms, timeout_ms) = (facts.now_ms, facts.settings.session_timeout_ms);
-                self.term.recovery().into_iter().for_each(|it| it.compared(standing, has_copied, now_ms, timeout_ms));
+                self.term
+                    .recovery()
+                    .into_iter()
+                    .for_each(|it| it.compared(standing, has_copied, has_more, now_ms, timeout_ms));
             }
             Event::Resigned { .. } | Event::Compared { .. } => {}
             Event::InDoubt => {
@@ -210,6 +226,7 @@ impl Machine {
             Event::Verified { epoch } if !facts.is_damaged() => facts.integrity.verify(epoch),
             Event::Verified { .. } => {}
             Event::SourcesChecked(reaches_sources) => facts.reaches_sources = reaches_sources,
+            Event::ProblemsChecked(is_critical) => facts.has_critical_problem = is_critical,
             Event::LogFailed => facts.fail(false),
             Event::DiskFull => facts.fail(true),
             Event::LogRecovered => facts.failure = None,
@@ -328,6 +345,7 @@ impl Machine {
             integrity.observe(row, settings.member.node_id);
         }
         register.return_from_copy(peers);
+        register.follow_move(&settings.member, peers);
         let is_repairing = matches!(register.state(), ArbiterState::Repairing { .. });
         self.repairing_since_ms = is_repairing.then(|| self.repairing_since_ms.unwrap_or(*now_ms));
         let Some(at) = self.facts.situation() else { return };
@@ -469,6 +487,7 @@ impl Machine {
             reaches_arbiter: at.reaches_arbiter,
             is_leaving: at.is_leaving,
             failure: self.facts.failure,
+            has_critical_problem: self.facts.has_critical_problem,
             condition: Some(Condition {
                 standing: at.standing,
                 reaches: at.peers.reached(),

@@ -27,6 +27,8 @@ pub(super) struct Recovery {
     is_overdue: bool,
     /// The members whose records this one has, with their standing at that time.
     compared: BTreeMap<NodeId, Standing>,
+    /// The members whose last comparison found records that it could not copy.
+    ahead: BTreeSet<NodeId>,
     running: Option<NodeId>,
     /// The earliest time for the next attempt with a member.
     retry_ms: BTreeMap<NodeId, u64>,
@@ -38,10 +40,23 @@ impl Recovery {
     }
 
     /// Takes in the end of an [`Action::Compare`].
-    pub(super) fn compared(&mut self, standing: Option<Standing>, has_copied: bool, now_ms: u64, timeout_ms: u64) {
+    pub(super) fn compared(
+        &mut self,
+        standing: Option<Standing>,
+        has_copied: bool,
+        has_more: bool,
+        now_ms: u64,
+        timeout_ms: u64,
+    ) {
         let Some(node_id) = self.running.take() else { return };
         // A member with a corrupt batch may have records after it, which can be reached now.
         self.compared.retain(|_, standing| !has_copied || *standing != Standing::InDoubt);
+        if has_more {
+            self.ahead.insert(node_id);
+            self.retry_ms.insert(node_id, now_ms + timeout_ms);
+        } else if standing.is_some() {
+            self.ahead.remove(&node_id);
+        }
         match standing {
             Some(standing) => drop(self.compared.insert(node_id, standing)),
             None => drop(self.retry_ms.insert(node_id, now_ms + timeout_ms / RETRIES_PER_TIMEOUT)),
@@ -69,7 +84,11 @@ impl Recovery {
         if self.in_sync_standings(at).any(|standing| standing == Standing::Verified) {
             return true;
         }
-        let is_due = |id: &NodeId| !self.compared.contains_key(id) && self.retry_ms.get(id) <= Some(&at.now_ms);
+        // A blocker is compared again, because its disk may have been repaired.
+        let blockers = self.blockers(at);
+        let is_due = |id: &NodeId| {
+            (!self.compared.contains_key(id) || blockers.contains(id)) && self.retry_ms.get(id) <= Some(&at.now_ms)
+        };
         let donors = at.others().filter(is_due).filter_map(status).map(|status| &status.member);
         let Some(member) = donors.min_by_key(|member| !at.row.is_electable(member.node_id)) else {
             return self.waits_for(at).is_empty();
@@ -88,17 +107,27 @@ impl Recovery {
 
     /// The members that may have committed records which this one lacks.
     pub(super) fn waits_for(&self, at: &Situation<'_>) -> BTreeSet<NodeId> {
-        let undamaged = self.in_sync_standings(at).filter(|standing| *standing != Standing::InDoubt).count();
+        let undamaged = self.undamaged(at);
         let (is_any_intact, has_two_opinions) = (undamaged > 0, undamaged >= 2);
         let is_early = at.now_ms - self.started_ms < SHORT_GRACE_TIMEOUTS * at.settings.session_timeout_ms;
-        // A forced repair marks the epoch before the election's.
-        let is_loss_accepted = at.row.unclean_epoch >= Some(at.row.epoch - 1);
-        let may_lack_old_records = !has_two_opinions && (is_early || !is_any_intact) && !is_loss_accepted;
+        let may_lack_old_records = !has_two_opinions && (is_early || !is_any_intact) && !is_loss_accepted(at);
         let is_needed = |node_id: &NodeId| match at.row.is_electable(*node_id) {
             true => !(self.is_overdue && has_two_opinions),
             false => !self.is_overdue && (!at.peers.is_lost(*node_id) || may_lack_old_records),
         };
-        at.others().filter(|node_id| !self.compared.contains_key(node_id)).filter(is_needed).collect()
+        let uncompared = at.others().filter(|node_id| !self.compared.contains_key(node_id));
+        uncompared.filter(is_needed).chain(self.blockers(at)).collect()
+    }
+
+    /// The members that are known to have more, and that only an operator may give up. Records that two undamaged in-sync
+    /// members lack were never committed.
+    pub(super) fn blockers(&self, at: &Situation<'_>) -> BTreeSet<NodeId> {
+        let counts = |id: &NodeId| self.undamaged(at) < 2 && (at.row.is_electable(*id) || !is_loss_accepted(at));
+        self.ahead.iter().copied().filter(counts).collect()
+    }
+
+    fn undamaged(&self, at: &Situation<'_>) -> usize {
+        self.in_sync_standings(at).filter(|standing| *standing != Standing::InDoubt).count()
     }
 
     /// The standings of the in-sync members whose records this one has, its own included.
@@ -114,4 +143,9 @@ impl Recovery {
         self.is_overdue = true;
         self.retry_ms.clear();
     }
+}
+
+fn is_loss_accepted(at: &Situation<'_>) -> bool {
+    // A forced repair marks the epoch before the election's.
+    at.row.unclean_epoch >= Some(at.row.epoch - 1)
 }

@@ -60,6 +60,8 @@ pub(super) struct Register {
     notice_conflicts: u8,
     /// Whether this process has read from the server of its fence.
     has_seen_fence: bool,
+    /// Whether the last reading had this member's row on another system, as after `pg_upgrade`.
+    has_row_moved: bool,
 }
 
 impl Register {
@@ -77,6 +79,7 @@ impl Register {
             unposted: None,
             notice_conflicts: 0,
             has_seen_fence: false,
+            has_row_moved: false,
         }
     }
 
@@ -170,7 +173,7 @@ impl Register {
         settings: &Settings,
     ) -> Result<(), Refusal> {
         let Some(Call::Read { known }) = self.call.take() else { return Ok(()) };
-        self.unposted = None;
+        (self.unposted, self.has_row_moved) = (None, false);
         let ArbiterReading { server, row: stored } = match result {
             Ok(reading) => reading,
             Err(error) => {
@@ -235,7 +238,7 @@ impl Register {
         let cannot_write_address = !self.is_current() && !saved.row.members.contains(own);
         let has_new_generation =
             saved.fence.generation > saved.row.stamp.lineage.generation && saved.fence.server() == server;
-        if saved.row.has(own) && !cannot_write_address && !has_new_generation {
+        if saved.row.has(own) && !cannot_write_address && !has_new_generation && !self.has_row_moved {
             return None;
         }
         Some(Notice::new(own.clone(), saved.fence, server)).filter(|notice| !self.notices.contains(notice))
@@ -252,6 +255,7 @@ impl Register {
     fn judge(&mut self, server: ArbiterServer, stored: Option<&Row>, is_lossless: bool) -> ArbiterState {
         let Some(Saved { row, fence, .. }) = &mut self.latest else { return ArbiterState::Current };
         if server.system_id != fence.system_id {
+            self.has_row_moved = stored == Some(row);
             return ArbiterState::OtherSystem { found: server.system_id, expected: fence.system_id };
         }
         if server.timeline < fence.timeline {
@@ -320,6 +324,18 @@ impl Register {
         saved.fence = Lineage::new(saved.fence.generation.saturating_add(1), server);
         self.state = ArbiterState::Repairing { missing: Vec::new() };
         self.read_soon();
+    }
+
+    /// Begins a repair on another system that has the current row, once every member has moved there. Their notices prove
+    /// that they share one database, and their statuses that none has stopped or gone back since.
+    pub(super) fn follow_move(&mut self, own: &Member, peers: &Peers) {
+        let has_moved = |member: &Member| {
+            self.notices.iter().any(|notice| notice.member.is(member))
+                && (member.is(own) || peers.running().any(|it| it.member.is(member) && !it.reaches_arbiter))
+        };
+        if self.has_row_moved && self.latest().is_some_and(|row| row.has(own) && row.members.iter().all(has_moved)) {
+            self.accept_server();
+        }
     }
 
     /// Begins a repair if this member raised its fence on a copy of the database, and is back on the server that the

@@ -31,6 +31,9 @@ pub(crate) struct Status {
     pub(super) is_leaving: bool,
     /// Identifies a failure of one of the sender's logs. The sender fetches nothing until a row records it.
     pub(super) failure: Option<u64>,
+    /// See [`super::Event::ProblemsChecked`].
+    #[serde(default)]
+    pub(super) has_critical_problem: bool,
     /// Absent from a release that neither verifies nor compares logs.
     #[serde(default)]
     pub(super) condition: Option<Condition>,
@@ -69,6 +72,9 @@ pub(super) struct Leading {
     /// While the leader recovers its logs: the members that it waits for.
     #[serde(default)]
     pub(super) waits_for: Option<BTreeSet<NodeId>>,
+    /// As in [`View`].
+    #[serde(default)]
+    pub(super) would_lose_records: bool,
 }
 
 /// A member's part in its set.
@@ -110,7 +116,8 @@ pub(crate) enum ArbiterState {
     EarlierTimeline { found: u32, expected: u32 },
     #[error(
         "the replica set's row was written on another PostgreSQL server or database (identifier {expected}, not \
-         {found}). Check --cluster. If the database was moved, recreated or upgraded, run `pillion cluster repair`"
+         {found}). Check --cluster. The set follows an upgraded or moved database once every member uses it. If a \
+         member is lost, or the database was recreated or restored, run `pillion cluster repair`"
     )]
     OtherSystem { found: i64, expected: i64 },
     #[error(
@@ -163,6 +170,12 @@ pub(crate) struct View {
     pub(crate) leader_lacks_sources: bool,
     /// While no leader serves: the members that may have committed records which the others lack.
     pub(crate) waiting_for: BTreeSet<NodeId>,
+    /// Whether such records are known to exist, but cannot be copied.
+    #[serde(default)]
+    pub(crate) would_lose_records: bool,
+    /// The other running members that have a critical problem.
+    #[serde(default)]
+    pub(crate) critical_peers: BTreeSet<NodeId>,
     /// The members that lack some of the leader's security settings, with those settings.
     pub(crate) missing_protections: BTreeMap<NodeId, Vec<String>>,
 }

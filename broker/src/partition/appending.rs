@@ -72,7 +72,9 @@ impl Partition {
             self.note_refusal(&header);
             return Err(error);
         }
-        if let Verdict::Duplicate { base_offset, last_offset } = state.log.producers().check(&header)? {
+        if let Verdict::Duplicate { base_offset, last_offset } =
+            state.log.check_sequence(&header, self.shared.leader_epoch)?
+        {
             return Ok(Appended { base_offset, next_offset: last_offset + 1 });
         }
         is_allowed(&state)?;

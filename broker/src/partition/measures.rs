@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::Partition;
+use crate::clock::now_ms;
 use crate::metrics::TopicSnapshot;
 
 impl Partition {
@@ -18,6 +19,31 @@ impl Partition {
         let state = self.state.lock();
         let offsets = state.high_watermark.offset.saturating_sub(offset).max(0).unsigned_abs();
         if state.log.has_records_from(offset) { offsets } else { 0 }
+    }
+
+    /// The offsets from which a `read_committed` consumer would receive a record.
+    pub(crate) fn consumable(&self) -> std::ops::Range<i64> {
+        let offsets = self.offsets();
+        // A consumer that waits for an open transaction may rest on the previous transaction's marker.
+        let stable = offsets.last_stable_offset - i64::from(offsets.last_stable_offset < offsets.high_watermark);
+        offsets.log_start_offset..stable.min(self.state.lock().log.records_end())
+    }
+
+    pub(crate) fn note_start_fetched(&self) {
+        self.start_fetched_ms.store(now_ms().cast_unsigned(), Ordering::Relaxed);
+    }
+
+    /// The milliseconds since a consumer last fetched the first record.
+    pub(crate) fn since_start_fetched_ms(&self) -> u64 {
+        now_ms().cast_unsigned().saturating_sub(self.start_fetched_ms.load(Ordering::Relaxed))
+    }
+
+    /// The last offset of the oldest open transaction, if it keeps other producers' records from a consumer at `position`.
+    pub(crate) fn blocking_transaction(&self, position: i64) -> Option<i64> {
+        let log = &self.state.lock().log;
+        let open = log.producers().open_transactions().next()?;
+        let last_offset = log.producers().last_offset_of(open.producer_id)?;
+        (position <= open.first_offset && log.has_records_from(last_offset + 1)).then_some(last_offset)
     }
 
     /// Adds its numbers to its topic's.

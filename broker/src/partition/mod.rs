@@ -114,6 +114,8 @@ pub(crate) struct Partition {
     room: AtomicU64,
     /// Bytes sent to those who fetch.
     fetched_bytes: AtomicU64,
+    /// The last time that a consumer fetched the first record, in milliseconds since 1970.
+    start_fetched_ms: AtomicU64,
 }
 
 struct State {
@@ -175,6 +177,7 @@ impl Partition {
         }
         let (slow_until, started, fetched_bytes) = (AtomicI64::new(0), Instant::now(), AtomicU64::new(0));
         Self {
+            start_fetched_ms: AtomicU64::new(0),
             topic,
             index,
             internal,

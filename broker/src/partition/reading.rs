@@ -174,6 +174,12 @@ impl Partition {
         self.state.lock().log.end_of_epoch(epoch)
     }
 
+    /// As [`Self::end_of_epoch`], for a consumer. As in Kafka, an epoch without remaining records ends at the log's start.
+    pub(crate) fn end_of_consumed_epoch(&self, epoch: i32) -> (i32, i64) {
+        let log = &self.state.lock().log;
+        log.end_of_epoch(epoch).unwrap_or((epoch, log.log_start_offset()))
+    }
+
     /// The first record below the high watermark with a timestamp of at least `timestamp`. May wait for the disk.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! What is done to a partition from time to time: checkpoints, retention, deletion of records, other settings.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -151,15 +152,24 @@ impl Partition {
         self.schedule_sync();
     }
 
-    /// Moves the log's start to where retention wants it; whether segments are to go. The caller writes the new start
-    /// down durably before [`Partition::remove_segments`].
-    pub(crate) fn apply_retention(&self, now_ms: i64) -> bool {
+    /// The offsets that retention would delete now. A follower has none.
+    pub(crate) fn expiring(&self, now_ms: i64) -> Range<i64> {
+        let state = self.state.lock();
+        let start = state.log.log_start_offset();
+        if state.closed.is_some() || state.is_follower() {
+            return start..start;
+        }
+        start..state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms)
+    }
+
+    /// Moves the log's start to the end of [`Partition::expiring`]; whether segments are to go. The caller writes the new
+    /// start down durably before [`Partition::remove_segments`].
+    pub(crate) fn apply_retention(&self, start: i64) -> bool {
         let mut state = self.state.lock();
         if state.closed.is_some() {
             return false;
         }
-        let start = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
-        if start > state.log.log_start_offset() && !state.is_follower() {
+        if start > state.log.log_start_offset() {
             self.note_cut(&mut state);
             state.log.advance_log_start(start);
             state.announce(true);

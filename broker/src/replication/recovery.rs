@@ -39,6 +39,9 @@ enum Request {
 struct Ends {
     standing: Standing,
     logs: Vec<LogEnd>,
+    /// The damaged logs, each with the offset up to which it was committed.
+    #[serde(default)]
+    damaged: Vec<((u128, i32), i64)>,
     /// The `skip` of the next page, if there is one.
     next: Option<usize>,
 }
@@ -85,6 +88,8 @@ pub(crate) struct Comparison {
     pub(crate) has_lost_records: bool,
     /// Whether the donor has records that could not be copied.
     pub(crate) is_incomplete: bool,
+    /// Whether either member is known to have had records that the local logs would lack.
+    pub(crate) has_more: bool,
     /// The damaged local logs that the donor has intact. The caller discards them, and compares again.
     pub(crate) replaceable: Vec<(Arc<str>, i32)>,
     has_moved_starts: bool,
@@ -100,6 +105,7 @@ impl Comparison {
             has_copied: false,
             has_lost_records: false,
             is_incomplete: false,
+            has_more: false,
             has_moved_starts: false,
             replaceable: Vec::new(),
             broker,
@@ -119,6 +125,8 @@ impl Comparison {
             self.broker.catalogue.replica_log().and_then(|log| log.positions().ok()).map(|it| it.latest_epoch);
         // Each leader begins with a record in the catalogue, which shows whether the donor has missed one.
         let mut donor_epoch = None;
+        let unclean_epoch = self.donor.unclean_epoch;
+        let is_given_up = |donor_epoch| donor_epoch < unclean_epoch && own_epoch >= unclean_epoch;
         while let Some(skip) = next {
             let (ends, _): (Ends, _) = self.call(&Request::Ends { skip }).await?;
             (standing, next) = (standing.min(ends.standing), ends.next.filter(|next| *next > skip));
@@ -126,12 +134,12 @@ impl Comparison {
                 donor_epoch = donor_epoch.or((theirs.key() == CATALOGUE).then_some(theirs.epoch));
                 let Some((log, own)) = self.local_log(&theirs) else { continue };
                 // The tail of such a member was never committed, unless it knows better, or an operator gave it up.
-                let is_given_up = donor_epoch < self.donor.unclean_epoch && own_epoch >= self.donor.unclean_epoch;
                 let is_outdated = !self.donor.is_in_sync && donor_epoch < own_epoch;
-                if is_outdated && (is_given_up || theirs.high_watermark <= own.log_end_offset) {
+                if is_outdated && (is_given_up(donor_epoch) || theirs.high_watermark <= own.log_end_offset) {
                     continue;
                 }
                 let (copied, broker) = (self.copy(&log, own, &theirs).await, Arc::clone(&self.broker));
+                self.has_more |= copied != Ok(true) && self.ends_before(theirs.log, theirs.end);
                 if !copied.map_err(|error| format!("{}: {error}", log_name(&broker, theirs.key())))? {
                     let (log, donor) = (log_name(&broker, theirs.key()), self.donor.node_id);
                     tracing::error!(log, donor, "a member's copy of a log is later than this one's, but is damaged");
@@ -144,6 +152,8 @@ impl Comparison {
                         .map_err(|error| causes::text(&error))?;
                 }
             }
+            self.has_more |=
+                !is_given_up(donor_epoch) && ends.damaged.iter().any(|(log, end)| self.ends_before(*log, *end));
         }
         if self.has_moved_starts {
             let broker = Arc::clone(&self.broker);
@@ -152,12 +162,21 @@ impl Comparison {
         Ok(standing)
     }
 
+    fn ends_before(&self, (topic_id, index): (u128, i32), offset: i64) -> bool {
+        let log = self.broker.replica_log(Uuid::from_u128(topic_id), index);
+        log.and_then(|log| log.positions().ok()).is_some_and(|own| own.log_end_offset < offset)
+    }
+
     /// The local log, if the donor's can add to it.
     fn local_log(&mut self, theirs: &LogEnd) -> Option<(Arc<dyn ReplicaLog>, ReplicaPositions)> {
         let (topic_id, index) = theirs.key();
         let topics = self.broker.topics.snapshot();
         if let Some(damaged) = topics.by_id(&topic_id).and_then(|it| it.partition(index)).filter(|it| it.is_damaged()) {
-            self.replaceable.extend(self.donor.is_in_sync.then(|| (Arc::clone(damaged.topic()), index)));
+            if self.donor.is_in_sync && theirs.end < damaged.committed_checkpoint() {
+                self.has_more = true;
+            } else if self.donor.is_in_sync {
+                self.replaceable.push((Arc::clone(damaged.topic()), index));
+            }
             return None;
         }
         let log = self.broker.replica_log(topic_id, index)?;

@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::metadata::catalogue::TopicRecord;
 use crate::storage::disk::Disk;
+use crate::storage::losses;
 use crate::storage::names::{name_with, partition_of};
 
 const DELETED: &str = "-delete";
@@ -34,8 +35,13 @@ pub enum LeftoversError {
     },
 }
 
-/// Removes what is deleted, and puts aside what is unknown.
-pub(crate) fn clear(disk: &dyn Disk, root: &Path, topics: &[(String, TopicRecord)]) -> Result<(), LeftoversError> {
+/// Removes what is deleted, and puts aside what is unknown. That is a loss unless its topic `was_deleted`.
+pub(crate) fn clear(
+    disk: &dyn Disk,
+    root: &Path,
+    topics: &[(String, TopicRecord)],
+    was_deleted: impl Fn(&str) -> bool,
+) -> Result<(), LeftoversError> {
     let failed = |path: &Path, source| LeftoversError::Io { path: path.to_owned(), source };
     let partitions: HashMap<_, _> = topics.iter().map(|(name, record)| (name.as_str(), record.partitions)).collect();
     let entries = disk.list(root).map_err(|source| failed(root, source))?;
@@ -52,6 +58,10 @@ pub(crate) fn clear(disk: &dyn Disk, root: &Path, topics: &[(String, TopicRecord
         }
         let aside = root.join(free_name(&mut taken, &entry.name));
         tracing::warn!(from = %entry.path.display(), to = %aside.display(), "moving aside a directory that belongs to no known topic");
+        if !was_deleted(topic) {
+            let detail = format!("A partition that the catalogue does not list was moved to {}.", aside.display());
+            losses::suspect(disk, root, Some(topic), None, &detail).map_err(|source| failed(&entry.path, source))?;
+        }
         disk.rename(&entry.path, &aside).map_err(|source| failed(&entry.path, source))?;
     }
     Ok(())

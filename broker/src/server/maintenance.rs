@@ -3,6 +3,7 @@
 //! Nothing waits for them; an error is logged, and the next round tries again.
 
 mod compaction;
+mod expiry;
 pub(super) mod verification;
 
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Maintenance {
         };
         let (rounds, for_rounds) = (Rounds::new(Arc::clone(broker)), Arc::clone(&signal));
         spawn("log-maintenance", Box::new(move || rounds.run(&for_rounds)));
-        if broker.config.log.cleaner_enabled {
+        if broker.config.log.cleaner_enabled && !broker.config.deletes_nothing {
             let (broker, for_cleaner) = (Arc::clone(broker), Arc::clone(&signal));
             spawn("log-cleaner", Box::new(move || compaction::run(&broker, &for_cleaner)));
         }
@@ -250,10 +251,7 @@ impl Rounds {
             return;
         }
         let topics = self.broker.topics.snapshot();
-        let mut moved = false;
-        for partition in topics.all().flat_map(|topic| &topic.partitions) {
-            moved |= partition.apply_retention(now_ms);
-        }
+        let moved = !self.broker.config.deletes_nothing && expiry::apply_retention(&self.broker, &topics, now_ms);
         // What is to go must not come back: the logs' new starts are on disk before a segment goes.
         if moved && let Err(error) = self.broker.write_checkpoints() {
             tracing::warn!(%error, "cannot write the log start offset checkpoint, so no segments are deleted");

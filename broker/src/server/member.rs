@@ -11,6 +11,7 @@ mod driver;
 mod exchanges;
 pub(crate) mod handle;
 mod healing;
+mod losses;
 mod report;
 mod saved;
 mod service;
@@ -103,7 +104,8 @@ impl Member {
         let (mut driver, shutdown) = (JoinSet::new(), CancellationToken::new());
         let running = Driver::new(machine, terms, peer, &config);
         driver.spawn(running.run(input_queue, command_queue, peer_listener, shutdown.clone()));
-        let observer = BrokerObserver::new(shared.observed.clone(), Some(Arc::clone(&shared) as _));
+        let (disk, root) = (&found.storage.disk, &config.data_directory);
+        let observer = BrokerObserver::new(shared.observed.clone(), Some(Arc::clone(&shared) as _), disk, root);
         Ok((Self { shared, driver, shutdown: shutdown.drop_guard() }, clients, observer))
     }
 

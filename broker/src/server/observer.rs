@@ -1,14 +1,17 @@
 //! Looks at a running broker from outside, without keeping it alive.
 
+pub(crate) mod backlog;
 pub(crate) mod enforcement;
 mod listing;
+pub(crate) mod losses;
 mod observed;
 pub(crate) mod partitions;
 mod share_groups;
-mod visibility;
+pub(crate) mod visibility;
 
 use std::any::Any;
-use std::sync::Arc;
+use std::path::Path;
+use std::sync::{Arc, Weak};
 
 use crate::api::dispatch::APIS;
 use crate::clock::now_ms;
@@ -19,6 +22,7 @@ use crate::coordinator::transactions::state::TransactionState;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::Reserve;
 use crate::state::BrokerState;
+use crate::storage::disk::Disk;
 use observed::Earlier;
 pub(crate) use observed::Observed;
 pub use share_groups::ShareSnapshot;
@@ -35,6 +39,8 @@ pub struct BrokerObserver {
     observed: Observed,
     pub(super) membership: Option<Arc<dyn Membership>>,
     visibility: Visibility,
+    disk: Weak<dyn Disk>,
+    root: Arc<Path>,
 }
 
 /// The part that a replica set has in its member's readiness.
@@ -65,8 +71,13 @@ pub fn credentials_version(observer: &BrokerObserver) -> Option<u64> {
 }
 
 impl BrokerObserver {
-    pub(crate) fn new(observed: Observed, membership: Option<Arc<dyn Membership>>) -> Self {
-        Self { observed, membership, visibility: Visibility::default() }
+    pub(crate) fn new(
+        observed: Observed,
+        membership: Option<Arc<dyn Membership>>,
+        disk: &Arc<dyn Disk>,
+        root: &Path,
+    ) -> Self {
+        Self { observed, membership, visibility: Visibility::default(), disk: Arc::downgrade(disk), root: root.into() }
     }
 
     pub(crate) fn observed(&self) -> &Observed {

@@ -67,9 +67,9 @@ impl Serving {
         }
     }
 
-    /// Serves no one new, lets the responses in flight go out, and ends all tasks and threads but the sync threads.
-    pub(super) async fn stop(self) -> Arc<BrokerState> {
-        let Self { state, tasks, stop, maintenance, .. } = self;
+    /// Serves no one new, lets the responses in flight go out, and ends all tasks. It can be repeated.
+    pub(super) async fn drain(&self) {
+        let Self { state, tasks, stop, .. } = self;
         stop.cancel();
         // Members that wait for others are told to come again, or the connections would wait with them.
         state.groups.stop();
@@ -77,6 +77,12 @@ impl Serving {
         state.shares.stop();
         tasks.close();
         tasks.wait().await;
+    }
+
+    /// Drains, and ends all threads but the sync threads.
+    pub(super) async fn stop(self) -> Arc<BrokerState> {
+        self.drain().await;
+        let Self { state, maintenance, .. } = self;
         // It fails only while the runtime shuts down.
         let _ = tokio::task::spawn_blocking(move || maintenance.map(Maintenance::stop)).await;
         state

@@ -33,6 +33,21 @@ enum Node {
     Member(Member),
 }
 
+/// Logs the warnings about these settings that a start would log. It binds no address and resolves no name.
+pub fn log_start_warnings(config: &BrokerConfig) {
+    let Ok(security) = LoadedSecurity::load(config) else { return };
+    for (listener, security) in config.listeners.iter().zip(&security.listeners) {
+        listener.bind.parse().into_iter().for_each(|address| security.warn_if_open(address));
+    }
+    warn_if_not_durable(config);
+}
+
+fn warn_if_not_durable(config: &BrokerConfig) {
+    if config.durability == Durability::Async {
+        tracing::warn!("log.durability=async: acknowledged records can be lost in a power failure");
+    }
+}
+
 impl Broker {
     /// Starts a broker on the operating system's files. Must be called inside a tokio runtime with its time and
     /// I/O drivers.
@@ -50,9 +65,7 @@ impl Broker {
     pub async fn start_on(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<RunningBroker, StartError> {
         let security = load_security(&config, LoadedSecurity::load).await?;
         let listeners = Listeners::bind(&config, &security).await?;
-        if config.durability == Durability::Async {
-            tracing::warn!("log.durability=async: acknowledged records can be lost in a power failure");
-        }
+        warn_if_not_durable(&config);
         let open = move || {
             let storage = Storage::lock(disk, &mut config, DataDirectory::open)?;
             Ok::<_, StartError>((storage.open(config, security, None)?, storage))
@@ -71,7 +84,8 @@ impl Broker {
         serving.accept_clients(&listeners);
         let observed = Observed::default();
         observed.show(&serving.state, &serving.resources);
-        Ok(RunningBroker::new(listeners, BrokerObserver::new(observed, None), Node::Single(serving, Box::new(storage))))
+        let observer = BrokerObserver::new(observed, None, &storage.disk, serving.state.data_directory());
+        Ok(RunningBroker::new(listeners, observer, Node::Single(serving, Box::new(storage))))
     }
 
     /// Starts a broker as a member of the replica set whose row `arbiter` holds. The first member creates the set and
@@ -165,6 +179,12 @@ impl RunningBroker {
             state.reload_settings(&config)
         });
         reloaded.await.map_err(|_| StopError::RuntimeEnded)
+    }
+
+    pub(super) async fn drain(&self) {
+        if let Node::Single(serving, _) = &self.node {
+            serving.drain().await;
+        }
     }
 
     /// Stops cleanly: the next start finds nothing to recover. A replica set's leader hands over first.

@@ -6,6 +6,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::cell::LazyCell;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -115,7 +116,8 @@ impl Storage {
         };
         let shared = self.partition_shared(&config, files, space, leader_epoch, replication);
         let topics = catalogue.topics().map_err(failed)?;
-        leftovers::clear(shared.disk(), &root, &topics)?;
+        let deleted = LazyCell::new(|| catalogue.deleted_topics().unwrap_or_default());
+        leftovers::clear(shared.disk(), &root, &topics, move |topic| deleted.contains(topic))?;
         let stored = |node_id| catalogue.broker_config(node_id).map_err(failed);
         let settings = SettingsInForce::new(config.clone(), stored(None)?, stored(Some(config.node_id))?);
         let known = known_topics(topics, settings.config())?;

@@ -1,9 +1,10 @@
 //! Leader epochs: they rise with every unclean start, and tell clients whose knowledge is old (KIP-320).
 
+use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use pillion_wire::messages::fetch::{EpochEndOffset as DivergingEpoch, LeaderIdAndEpoch};
 use pillion_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use pillion_wire::messages::offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderPartition, OffsetForLeaderTopic};
-use pillion_wire::messages::{ListOffsetsRequest, OffsetForLeaderEpochRequest};
+use pillion_wire::messages::{DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest};
 
 use crate::support::{
     Client, Fetched, TestBroker, batch, create_topic, fetch, fetch_request, list_offset, metadata, produce, split,
@@ -122,5 +123,22 @@ fn a_reader_whose_history_parted_from_the_logs_is_told_where() {
         let parts = diverging != DivergingEpoch::default();
         assert_eq!((partition.error_code, &partition.diverging_epoch), (0, &diverging), "{offset}");
         assert!(!parts || partition.bytes().is_empty(), "records come only after the reader has cut its log");
+    }
+}
+
+#[test]
+fn an_epoch_whose_records_have_expired_is_not_a_truncation() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_broker, mut client) = two_epochs(directory.path());
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 3 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
+    client.call(&DeleteRecordsRequest { topics, timeout_ms: 20_000 }, 2);
+    let end = end_of_epoch(&mut client, -1, 0);
+    assert_eq!((end.leader_epoch, end.end_offset), (0, 3));
+    for (offset, code, truncated_to) in [(2, 1, -1), (3, 0, -1), (4, 0, 3)] {
+        let mut request = fetch_request("t", 0, offset);
+        request.topics[0].partitions[0].last_fetched_epoch = 0;
+        let partition = client.call(&request, 12).responses.remove(0).partitions.remove(0);
+        assert_eq!((partition.error_code, partition.diverging_epoch.end_offset), (code, truncated_to), "{offset}");
     }
 }

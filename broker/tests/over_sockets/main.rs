@@ -35,6 +35,7 @@ mod list_offsets;
 mod listeners;
 mod log_life;
 mod loggers;
+mod losses;
 mod memory_budget;
 mod observed;
 mod one_node;

@@ -2,8 +2,8 @@
 //!
 //! A row is written as a service would write it: it goes through the log, the router and the rules of delivery like any
 //! other, with the id it had. Postgres itself reads the columns' texts, each cast to its column's type: a JSON column's
-//! text is parsed, which `jsonb_populate_record` would take for a JSON string. What is still in the table under the same
-//! id is replaced in the same transaction.
+//! text is parsed, which `jsonb_populate_record` would take for a JSON string. If the table still has the row, that row
+//! is deleted and inserted in one statement, and only the corrected columns come from the letter.
 //!
 //! **Invariant:** a dead letter is a record, and records come from anyone: rows are written to the connector's own
 //! outbox tables only, and only where they came from.
@@ -18,6 +18,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
+use crate::postgres::profile::REPLAY;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, ControlError};
 use crate::progress::SourceName;
@@ -28,10 +29,15 @@ mod tests;
 
 /// What `pg_logical_emit_message` is called in place of a table.
 const EMITTED: &str = "pg_logical_emit_message";
-/// The commit must be durable before the letter counts as replayed, and a lost client must not keep the row locked.
-/// The isolation level lets it see the receipt of a concurrent replay.
-const BEGIN: &str = "begin isolation level read committed; set local idle_in_transaction_session_timeout = '60s';
-    select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off'";
+/// The commit must be durable before the letter counts as replayed.
+const DURABLE: &str =
+    "select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off'";
+
+/// The foreign keys that refer to the table `$1`, and that act on a delete even if the row is inserted again.
+const ACTIVE_KEYS: &str = "from pg_constraint where confrelid = $1::text::regclass and confdeltype <> 'a'";
+const SUSPEND_KEYS: &str =
+    "do $$ begin set local session_replication_role = replica; exception when insufficient_privilege then end $$";
+const REFUSE_CASCADE: &str = "do $$ begin raise 'the replay would delete or change rows that refer to this one. Run it as a superuser, or GRANT SET ON PARAMETER session_replication_role to this role'; end $$";
 
 /// A dead letter's value: see [`crate::router`] for how it is written.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -129,13 +135,14 @@ impl DeadLetter {
 
 /// Writes a dead letter's row to its table again, in place of what stands there under its id; a message is emitted
 /// again. Says whether something was replaced. Needs INSERT and DELETE on the table.
-/// Truncated columns are taken from the row in the table, which needs SELECT. The letter's state is not read or changed.
+/// Truncated and newer columns are taken from the stored row, which needs SELECT. The letter's state is not read or changed.
 ///
 /// # Errors
 /// [`WriteBackError`]; nothing is written then.
 pub async fn write_back(config: &ConnectorConfig, letter: &DeadLetter) -> Result<bool, WriteBackError> {
     let writer = RowWriter::connect(config, letter).await?;
-    let (is_replaced, _) = writer.write().await?;
+    let columns = letter.row.iter().flat_map(Map::keys).filter(|column| !letter.truncated.contains(column));
+    let (is_replaced, _) = writer.write(&Vec::from_iter(columns)).await?;
     writer.commit().await?;
     Ok(is_replaced)
 }
@@ -153,6 +160,8 @@ pub(super) struct RowWriter<'a> {
     config: &'a ConnectorConfig,
     letter: &'a DeadLetter,
     control: Control,
+    /// The id of the stored row, if the replay corrects it.
+    pub(super) former_id: Option<String>,
 }
 
 impl<'a> RowWriter<'a> {
@@ -172,20 +181,20 @@ impl<'a> RowWriter<'a> {
         if letter.source != own {
             return Err(WriteBackError::ForeignSource { is: letter.source.clone(), own });
         }
-        Ok(Self { config, letter, control })
+        Ok(Self { config, letter, control, former_id: None })
     }
 
-    /// Begins a transaction and writes. Returns whether a row was replaced.
-    pub(super) async fn write(&self) -> Result<(bool, Attempt), WriteBackError> {
+    /// Begins a transaction and writes. Of a stored row, only the `corrected` columns change. Returns whether a row was replaced.
+    pub(super) async fn write(&self, corrected: &[&String]) -> Result<(bool, Attempt), WriteBackError> {
         let (Self { config, letter, .. }, client) = (self, self.control.client());
         let is_replaced = match letter.message.as_ref().filter(|_| letter.table == EMITTED) {
             Some(emitted) => {
-                client.batch_execute(BEGIN).await?;
+                client.batch_execute(&format!("begin; {REPLAY} {DURABLE}")).await?;
                 let emit = "select pg_logical_emit_message(true, $1, $2)::text";
                 client.query_one(emit, &[&config.message_prefix, &emitted.content]).await?;
                 false
             }
-            None => self.write_row().await?,
+            None => self.write_row(corrected).await?,
         };
         let transaction = client.query_one("select txid_current()", &[]).await?.try_get(0)?;
         let id = letter.row.as_ref().and_then(|row| row.get(&config.router.event_id)?.as_str());
@@ -226,28 +235,67 @@ impl<'a> RowWriter<'a> {
         Ok(self.control.client().batch_execute("commit").await?)
     }
 
-    async fn write_row(&self) -> Result<bool, WriteBackError> {
-        let (client, truncated) = (self.control.client(), &self.letter.truncated);
-        let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
+    /// The text of a column of the stored row, if there is one.
+    pub(super) async fn stored(&self, column: &str) -> Option<String> {
+        let (table, name) = (self.table().await.ok()?.name().quoted(), &self.config.router.event_id);
+        let id = literal(self.letter.row.as_ref()?.get(name)?.as_str()?);
+        let query = format!("select {}::text from {table} where {} = {id}", identifier(column), identifier(name));
+        self.control.client().query_one(&query, &[]).await.ok()?.try_get(0).ok()
+    }
+
+    /// Fails unless the table has these columns.
+    pub(super) async fn check_columns(&self, columns: &[&String]) -> Result<(), WriteBackError> {
         let table = self.table().await?;
+        let unknown = columns.iter().find(|column| table.attribute(column).is_none());
+        unknown.map_or(Ok(()), |column| Err(WriteBackError::NoColumn((*column).clone())))
+    }
+
+    async fn write_row(&self, corrected: &[&String]) -> Result<bool, WriteBackError> {
+        let (client, id) = (self.control.client(), &self.config.router.event_id);
+        let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
+        let outbox = self.table().await?;
         // A column that a migration has removed since is omitted only if that loses nothing.
-        row.retain(|column, value| table.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
-        let table = table.name().quoted();
-        let types = column_types(client, &table).await?;
-        let (delete, insert) = statements(&table, &self.config.router.event_id, &row, &types, truncated)?;
-        let document = Value::Object(row).to_string();
-        client.batch_execute(BEGIN).await?;
-        if truncated.is_empty() {
-            let replaced = client.execute(&delete, &[&document]).await?;
-            client.execute(&insert, &[&document]).await?;
-            return Ok(replaced > 0);
+        row.retain(|column, value| outbox.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
+        let (table, document) = (outbox.name().quoted(), Value::Object(row.clone()).to_string());
+        let mut types = column_types(client, &table).await?;
+        // A poller sees the row again only if this column gets its default.
+        if let Some(column) = &self.config.source_options.polling_transaction_column {
+            row.remove(column);
+            types.remove(column);
+        }
+        let stored_id = self.former_id.as_deref().map_or_else(|| "null".to_owned(), literal);
+        let same_id =
+            format!("from {table} where {} = coalesce({stored_id}, {})", identifier(id), letter_value(id, &types)?);
+        client.batch_execute(&format!("begin; {REPLAY} {DURABLE}")).await?;
+        if client.execute(&format!("select {same_id} limit 2"), &[&document]).await? != 1 {
+            if !self.letter.truncated.is_empty() {
+                return Err(WriteBackError::Truncated(self.letter.truncated.clone()));
+            }
+            client.execute(&insert(&table, row.keys(), |column| letter_value(column, &types))?, &[&document]).await?;
+            return Ok(false);
+        }
+        let value = |column: &String| {
+            if corrected.contains(&column) { letter_value(column, &types) } else { Ok(identifier(column)) }
+        };
+        let insert = insert(&table, types.keys(), value)?;
+        // With a new id, the rows that refer to this one would be orphaned.
+        if self.former_id.is_none() && client.execute(&format!("select {ACTIVE_KEYS}"), &[&table]).await? > 0 {
+            client.batch_execute(SUSPEND_KEYS).await?;
         }
         // The large values never leave the server.
-        let both = format!("with stored as ({delete} returning *), written as ({insert}) select count(*) from stored");
-        let exists = format!("select exists ({})", delete.replacen("delete", "select", 1));
-        let is_replaced = client.query_one(&exists, &[&document]).await?.try_get(0)?
-            && client.query_one(&both, &[&document]).await?.try_get::<_, i64>(0)? == 1;
-        if is_replaced { Ok(true) } else { Err(WriteBackError::Truncated(truncated.clone())) }
+        let both = format!(
+            "with stored as (delete {same_id} returning *), written as ({insert} from stored) select from stored"
+        );
+        client.query_one(&both, &[&document]).await?;
+        let changed = "pg_stat_get_xact_tuples_deleted(conrelid) + pg_stat_get_xact_tuples_updated(conrelid)";
+        if client
+            .execute(&format!("select {ACTIVE_KEYS} and {changed} > (conrelid = confrelid)::int"), &[&table])
+            .await?
+            > 0
+        {
+            client.batch_execute(REFUSE_CASCADE).await?;
+        }
+        Ok(true)
     }
 
     /// The row may have come from a partition or child; it goes back through the outbox table.
@@ -307,34 +355,26 @@ async fn source_of(control: &Control, config: &ConnectorConfig) -> Result<String
     Ok(name.transactional_id())
 }
 
-/// Each column's type as SQL writes it, by its name.
+/// Each writable column's type as SQL writes it, by its name.
 async fn column_types(client: &Client, table: &str) -> Result<HashMap<String, String>, WriteBackError> {
     let query = "select attname::text, format_type(atttypid, atttypmod) from pg_attribute
-        where attrelid = $1::text::regclass and attnum > 0 and not attisdropped";
+        where attrelid = $1::text::regclass and attnum > 0 and not attisdropped and attgenerated = ''";
     let rows = client.query(query, &[&table]).await?;
     rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
 }
 
-/// DELETE and INSERT, each with the row as its one parameter. The `truncated` columns come from a relation `stored`.
-fn statements(
+/// SQL: a column's value in the letter's row, which is the statement's one parameter.
+fn letter_value(column: &str, types: &HashMap<String, String>) -> Result<String, WriteBackError> {
+    let kind = types.get(column).ok_or_else(|| WriteBackError::NoColumn(column.to_owned()))?;
+    Ok(format!("($1::text::jsonb ->> {})::{kind}", literal(column)))
+}
+
+fn insert<'a>(
     table: &str,
-    id: &str,
-    row: &Map<String, Value>,
-    types: &HashMap<String, String>,
-    truncated: &[String],
-) -> Result<(String, String), WriteBackError> {
-    let value = |name: &str| {
-        let kind = types.get(name).ok_or_else(|| WriteBackError::NoColumn(name.to_owned()))?;
-        if truncated.iter().any(|column| column == name) {
-            return Ok(format!("(select {} from stored)", identifier(name)));
-        }
-        Ok::<_, WriteBackError>(format!("($1::text::jsonb ->> {})::{kind}", literal(name)))
-    };
-    let columns: Vec<String> = row.keys().map(|name| identifier(name)).collect();
-    let values = row.keys().map(|name| value(name)).collect::<Result<Vec<_>, _>>()?;
-    let (columns, values) = (columns.join(", "), values.join(", "));
-    Ok((
-        format!("delete from {table} where {} = {}", identifier(id), value(id)?),
-        format!("insert into {table} ({columns}) overriding system value values ({values})"),
-    ))
+    columns: impl Iterator<Item = &'a String> + Clone,
+    value: impl Fn(&'a String) -> Result<String, WriteBackError>,
+) -> Result<String, WriteBackError> {
+    let names = Vec::from_iter(columns.clone().map(|name| identifier(name))).join(", ");
+    let values = columns.map(value).collect::<Result<Vec<_>, _>>()?.join(", ");
+    Ok(format!("insert into {table} ({names}) overriding system value select {values}"))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::coverage::{Coverage, PruneError};
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::STATUS;
 use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError, Lsn, TableName};
 use crate::preflight::{self, SlotState};
@@ -129,7 +130,7 @@ async fn rows_waiting(
     progress: &Progress,
 ) -> Result<u64, PruneError> {
     let client = control.client();
-    client.batch_execute("begin isolation level repeatable read read only; set local statement_timeout = '5s'").await?;
+    client.batch_execute(&format!("begin isolation level repeatable read read only; {STATUS}")).await?;
     let counted = async {
         let (covered, mut waiting) = (Coverage::of_progress(control, config, progress).await?.condition(), 0);
         for table in &catalog.tables {

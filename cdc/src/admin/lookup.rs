@@ -4,11 +4,11 @@ use serde::Deserialize;
 
 use crate::catalog::{Catalog, Selector};
 use crate::config::ConnectorConfig;
+use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, TableName, ask};
-
-/// The columns may have no index, so the server ends a long scan.
-pub(crate) const TIMEOUT: &str = "SET LOCAL statement_timeout = '3s'; SET LOCAL jit = off;";
+use crate::router::TopicRoute;
+use crate::router::context::column_names;
 
 /// The subject of a lookup.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,9 @@ pub struct Term<'a> {
 pub struct Row {
     /// The table, or a received event's topic.
     pub source: String,
-    /// The due time, or a received event's timestamp.
+    /// The topic that a row is routed to, if it is known and valid.
+    pub topic: Option<String>,
+    /// The time at which it was written or is due, or a received event's timestamp.
     pub timestamp_ms: Option<i64>,
     /// The event's key.
     pub key: Option<String>,
@@ -42,7 +44,7 @@ pub struct Row {
     pub error: Option<String>,
 }
 
-/// The matching rows of `schedule.table`, or else of the default table if that exists, by due time.
+/// The matching rows of `schedule.table`, or else of the default table if that exists, and of the connector's other such tables.
 ///
 /// # Errors
 /// If the table cannot be read.
@@ -56,7 +58,14 @@ pub async fn scheduled_rows(config: &ConnectorConfig, term: Term<'_>) -> Result<
         None => &default,
     };
     let fields = format!(", {}", time_and_error("deliver_at"));
-    select(&control, config, table, term, &fields, "ORDER BY deliver_at, seq").await
+    let further = crate::schedule::further_tables(control.client(), config).await.unwrap_or_default();
+    let mut rows = Vec::new();
+    let further = Vec::from_iter(further.iter().map(|(other, _)| other).filter(|other| *other != table));
+    for table in [vec![table], further].concat() {
+        let term = Term { limit: term.limit - rows.len(), ..term };
+        rows.extend(select(&control, config, table, term, &fields, "ORDER BY deliver_at, seq").await?);
+    }
+    Ok(rows)
 }
 
 /// The matching rows of the outboxes, except those with the ids in `published`.
@@ -71,15 +80,18 @@ pub async fn outbox_rows(config: &ConnectorConfig, term: Term<'_>, published: &[
     let mut rows = Vec::new();
     for table in catalog.map_err(reason)?.tables {
         let term = Term { limit: term.limit - rows.len(), ..term };
-        rows.extend(select(&control, config, table.name(), term, "", &unpublished).await?);
+        let time = super::row_time::of_table(control.client(), table.name(), &config.router).await.map_err(reason)?;
+        let field = time.map(|time| format!(", {}", milliseconds(&time.expression))).unwrap_or_default();
+        rows.extend(select(&control, config, table.name(), term, &field, &unpublished).await?);
     }
     Ok(rows)
 }
 
 impl Term<'_> {
     /// The select list for a [`Row`]'s texts, and the condition for a match.
-    pub(crate) fn sql(self, columns: [&str; 5]) -> (String, String) {
-        let [key, id, event_type, payload, context] = columns.map(|column| format!("{}::text", identifier(column)));
+    pub(crate) fn sql(self, columns: [&str; 4], contexts: &[&str]) -> (String, String) {
+        let [key, id, event_type, payload] = columns.map(|column| format!("{}::text", identifier(column)));
+        let context = format!("concat({})", Vec::from_iter(contexts.iter().copied().map(identifier)).join(", "));
         let fields = format!(
             "left({key}, 200) AS key, left({id}, 200) AS id, left({event_type}, 200) AS event_type,
             left({payload}, 501) AS payload, substring({context} FROM '00-([0-9a-f]{{32}})-') AS trace_id"
@@ -93,10 +105,11 @@ impl Term<'_> {
 
 /// The select list for a [`Row`]'s time and error.
 pub(crate) fn time_and_error(time: &str) -> String {
-    format!(
-        "CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}) * 1000)::int8 END AS timestamp_ms,
-        left(error, 500) AS error"
-    )
+    format!("{}, left(error, 500) AS error", milliseconds(time))
+}
+
+fn milliseconds(time: &str) -> String {
+    format!("CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}) * 1000)::int8 END AS timestamp_ms")
 }
 
 async fn select(
@@ -107,25 +120,32 @@ async fn select(
     more_fields: &str,
     clauses: &str,
 ) -> Result<Vec<Row>, String> {
-    let columns =
-        [&router.event_key, &router.event_id, &router.event_type, &router.event_payload, &router.span_context];
+    let columns = [&router.event_key, &router.event_id, &router.event_type, &router.event_payload];
     let columns = columns.map(|column| if column.is_empty() { "?" } else { column });
-    let (fields, is_match) = term.sql(columns);
+    let contexts =
+        Vec::from_iter(column_names(if router.span_context.is_empty() { "?" } else { &router.span_context }));
+    let (fields, is_match) = term.sql(columns, &contexts);
     // The name of a column that the table lacks refers to the outer query's null.
-    let nulls = std::collections::BTreeSet::from(columns.map(|column| format!("NULL AS {}", identifier(column))));
+    let mut nulls = std::collections::BTreeSet::from(columns.map(|column| format!("NULL AS {}", identifier(column))));
+    nulls.extend(contexts.iter().map(|column| format!("NULL AS {}", identifier(column))));
+    let route_by = identifier(&router.route_by);
+    nulls.insert(format!("NULL AS {route_by}"));
     let query = format!(
-        "{TIMEOUT} SET LOCAL row_security = off; SELECT to_json(found.*) FROM (SELECT {}) absent,
-        LATERAL (SELECT {} AS source, {fields}{more_fields} FROM {} WHERE {is_match} {clauses} LIMIT {}) found",
+        "{LOOKUP} SELECT to_json(found.*) FROM (SELECT {}) absent,
+        LATERAL (SELECT {} AS source, left({route_by}::text, 1000) AS topic, {fields}{more_fields}
+            FROM {} WHERE {is_match} {clauses} LIMIT {}) found",
         Vec::from_iter(nulls).join(", "),
         literal(&table.to_string()),
         table.quoted(),
         term.limit
     );
-    let rows = ask(control.client(), &query).await;
-    rows.map_err(reason)?
-        .iter()
-        .map(|row| serde_json::from_str(row.get(0).unwrap_or_default()).map_err(reason))
-        .collect()
+    let route = TopicRoute::new(&router.topic_regex, &router.topic_replacement).map_err(reason)?;
+    let mut rows = Vec::new();
+    for row in ask(control.client(), &query).await.map_err(reason)? {
+        let row: Row = serde_json::from_str(row.get(0).unwrap_or_default()).map_err(reason)?;
+        rows.push(Row { topic: row.topic.and_then(|value| Some(route.topic(&value).ok()?.to_string())), ..row });
+    }
+    Ok(rows)
 }
 
 fn reason(error: impl std::error::Error) -> String {

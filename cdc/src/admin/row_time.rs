@@ -21,7 +21,7 @@ pub(super) struct RowTime {
 /// Nothing says when the table's rows were written.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "table {table} does not record when its rows were written. Add a column (ALTER TABLE {quoted} ADD COLUMN created_at timestamptz NOT NULL DEFAULT now()), or name an existing one in table.field.event.timestamp. Alternatively, set track_commit_timestamp = on and restart PostgreSQL, which covers only rows written afterwards",
+    "table {table} does not record when its rows were written. Add a column (ALTER TABLE {quoted} ADD COLUMN created_at timestamptz NOT NULL DEFAULT now(), ALTER created_at SET DEFAULT clock_timestamp()), or name an existing one in table.field.event.timestamp. Alternatively, set track_commit_timestamp = on and restart PostgreSQL, which covers only rows written afterwards",
     quoted = table.quoted()
 )]
 pub struct NoRowTime {

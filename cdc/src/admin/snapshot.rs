@@ -4,7 +4,6 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use pillion_trace_context::causes;
 use thiserror::Error;
 
 use crate::capture::snapshot::{Failure, REQUEST_PREFIX, Read, Request, Wait, scan_index};
@@ -137,7 +136,7 @@ fn find<'a>(
 
 async fn send(control: &Control, request: &Request) -> Result<(), SnapshotRequestError> {
     control.client().batch_execute(&emit_statement(REQUEST_PREFIX, &request.encode())).await.or_else(|error| {
-        let reason = error.as_db_error().map_or_else(|| causes::text(&error), |refusal| refusal.message().to_owned());
+        let reason = ControlError::from(error).safe_message();
         refused(format!(
             "the request cannot be written: {reason}. It needs the primary server, and EXECUTE on pg_logical_emit_message"
         ))
@@ -155,16 +154,7 @@ async fn try_read(
     let with_key = |reason| format!("{reason}. The key is ({})", key.join(", "));
     request.check_keys(key.len()).map_err(with_key)?;
     let (lower, upper) = (request.from.clone().map_or(Bound::Unbounded, Bound::Included), request.to.clone());
-    let read = Read {
-        id: 0,
-        table: Arc::new(table.clone()),
-        order: None,
-        lower,
-        upper,
-        wait: Wait::Nothing,
-        marks_start: false,
-        table_bytes_max: None,
-    };
+    let read = Read { lower, upper, ..Read::first(Arc::new(table.clone()), Wait::Nothing) };
     match Reader::new(config, control.url(), Some(1)).read(&read).await {
         Ok(first) if first.rows.is_empty() => Ok(SnapshotRequested::NoRows),
         // The connector waits until these have passed.

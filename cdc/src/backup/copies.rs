@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::{Control, ControlError};
-use crate::preflight::{SlotState, slot_state};
+use crate::preflight::{SlotState, slot_made_at, slot_state};
 use crate::status::{SlotSession, State};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,6 +46,39 @@ pub struct RetainedCopy {
     pub retained_bytes: u64,
     /// Whether PostgreSQL has invalidated it.
     pub is_lost: bool,
+}
+
+/// The evidence that a slot gives of an earlier reader, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SlotUse {
+    /// It does not exist, or is where pillion created it.
+    Unused,
+    /// Pillion did not create it.
+    Unknown,
+    /// It has moved since pillion created it.
+    Read,
+    /// It has a backup's copy.
+    BackedUp,
+}
+
+/// Finds out whether the slot has been used.
+///
+/// # Errors
+/// PostgreSQL fails, or does not respond within `limit`.
+pub async fn slot_use(config: &ConnectorConfig, limit: Duration) -> Result<SlotUse, SlotCopyError> {
+    within(limit, async {
+        let control = Control::connect(&config.postgres).await?;
+        if !read(&control, &config.slot).await?.is_empty() {
+            return Ok(SlotUse::BackedUp);
+        }
+        let position = slot_state(&control, &config.slot).await?.map(|slot| slot.confirmed_flush);
+        Ok(match slot_made_at(&control, &config.source()).await? {
+            created if position.is_none() || position == created => SlotUse::Unused,
+            None => SlotUse::Unknown,
+            Some(_) => SlotUse::Read,
+        })
+    })
+    .await
 }
 
 /// Whether the connector reads from a slot, which a polling one does not.
@@ -109,6 +142,16 @@ pub(crate) async fn read(control: &Control, slot: &str) -> Result<Vec<RetainedCo
     }
     copies.sort_by(|one, other| (&one.history, one.number).cmp(&(&other.history, other.number)));
     Ok(copies)
+}
+
+/// The slot whose progress a topic holds, if it has the default prefix.
+pub fn slot_of_progress_topic(topic: &str) -> Option<&str> {
+    Some(topic.strip_prefix(crate::progress::TOPIC_PREFIX)?.rsplit_once('-')?.1)
+}
+
+/// Whether `name` names a copy of `slot`.
+pub fn is_copy_of(slot: &str, name: &str) -> bool {
+    parse(slot, name).is_some()
 }
 
 /// The history and the number in `name`, if it names a copy of `slot`.

@@ -46,7 +46,7 @@ pub enum SlotCopyError {
     },
     /// The URL leads to another server or database than at the time of the backup.
     #[error(
-        "slot {slot} cannot be rewound because {reason}. Check postgres.url. If it is correct, add --adopt-slot to continue without the events since the backup"
+        "slot {slot} cannot be rewound because {reason}. Check postgres.url. If it is correct, add --adopt-slot, and then repair the topics as in docs/backups.md#restore-an-older-backup"
     )]
     OtherServer {
         /// The slot.

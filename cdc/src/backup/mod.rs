@@ -11,7 +11,10 @@ mod pause;
 mod rewind;
 
 pub(crate) use copies::read as read_copies;
-pub use copies::{RetainedCopy, SlotCopy, copy_slot, drop_copy, is_streaming, list_copies, uses_slot};
+pub use copies::{
+    RetainedCopy, SlotCopy, SlotUse, copy_slot, drop_copy, is_copy_of, is_streaming, list_copies,
+    slot_of_progress_topic, slot_use, uses_slot,
+};
 pub use error::SlotCopyError;
 pub use pause::{Pause, pause};
 pub use rewind::{Rewind, rewind_slot};

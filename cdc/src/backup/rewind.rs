@@ -11,14 +11,16 @@ use tokio::time::Instant;
 use super::copies::{self, SlotCopy, uses_slot};
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::postgres::profile::Profile;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, server};
 use crate::preflight::{self, SlotState, slot_state};
-use crate::progress::{Progress, RESTORE_GUIDE, SourceName, repair_advice};
+use crate::progress::{Progress, RESTORE_GUIDE, SourceName, claim, repair_advice};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::setup;
 use crate::source::Resume;
 use crate::source::polling::identity;
+use crate::source::replication::recovery::sample;
 
 /// Advancing a slot reads the WAL up to the new position.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -44,7 +46,11 @@ pub async fn rewind_slot(config: &ConnectorConfig, copies: &[SlotCopy]) -> Resul
         within(TIMEOUT, require_no_poller(config).boxed()).await?;
         return Ok(Rewind::Gap(pruning_notice(config, "polls the outbox")));
     }
-    within(TIMEOUT, rewind(config, copies).boxed()).await
+    match within(TIMEOUT, rewind(config, copies).boxed()).await? {
+        // The connector fills the gap from the table, or fails with the reason.
+        Rewind::Gap(_) if config.kafka.recovers && !config.capture.is_enabled() => Ok(Rewind::Complete),
+        outcome => Ok(outcome),
+    }
 }
 
 /// A poller releases its lock for an instant at each renewal, so the lock has to be free twice in a row.
@@ -68,7 +74,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     let slot = inactive_slot(&control, &config.slot).await?;
     let connected = server::connect(control.url(), &config.slot).await;
     let server = connected.map_err(|error| SlotCopyError::Postgres(causes::text(&error)))?.0;
-    let progress = restored_progress(config, &server).await?;
+    let progress = restored_progress(config, &server.system_id).await?;
     let (own, foreign): (Vec<_>, Vec<_>) = copies
         .iter()
         .filter(|copy| copy.slot == config.slot && copies::parse(&config.slot, &copy.name).is_some())
@@ -80,6 +86,10 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     };
     if let Some(other) = foreign.first().filter(|_| own.is_empty() && progress.is_none()) {
         let (was, is) = (&other.system_id, &server.system_id);
+        if config.kafka.recovers && !config.capture.is_enabled() {
+            // The recovery finds out whether this server has replaced that one.
+            return restored_progress(config, was).await.map(|_| Rewind::Complete);
+        }
         return other_server(format!("the backup is of database system {was}, but the server is system {is}"));
     }
     if let Some(reason) = wrong_address(&control, slot.as_ref().or(copy.as_ref().map(|(_, state)| state))).await? {
@@ -97,6 +107,11 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
         if !is_covered(position) {
             recreate(&control, copy).await?;
             position = Some(Lsn::new(copy.lsn));
+            if config.kafka.recovers
+                && let Ok(now) = sample(&control).await
+            {
+                claim::store(&control, &config.slot, now.time_ms).await;
+            }
         }
         if config.delivery == Delivery::AtLeastOnce {
             advance(&control, &config.slot, published_at_cut(copy, &server)).await?;
@@ -127,17 +142,21 @@ async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState
 }
 
 /// Takes the transactional id as a start does, which completes a commit that the cut has interrupted.
-async fn restored_progress(
-    config: &ConnectorConfig,
-    server: &ServerIdentity,
-) -> Result<Option<Progress>, SlotCopyError> {
+async fn restored_progress(config: &ConnectorConfig, system_id: &str) -> Result<Option<Progress>, SlotCopyError> {
     if config.delivery == Delivery::AtLeastOnce {
         return Ok(None);
     }
-    let source = SourceName { system_id: server.system_id.clone(), slot: config.slot.clone() };
+    let source = SourceName { system_id: system_id.to_owned(), slot: config.slot.clone() };
     let connected = KafkaCluster::new(config).connect(&source).await;
-    let publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
+    let mut publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     let progress = publisher.progress().cloned();
+    if config.kafka.recovers
+        && let Some(progress) = &progress
+    {
+        config.status.anchor().mark_restored();
+        let committed = async { publisher.commit(progress).await?.await }.await;
+        committed.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
+    }
     publisher.close().await;
     Ok(progress)
 }
@@ -183,10 +202,10 @@ async fn recreate(control: &Control, copy: &SlotCopy) -> Result<(), SlotCopyErro
 
 async fn advance(control: &Control, slot: &str, lsn: Lsn) -> Result<(), SlotCopyError> {
     let statements = format!(
-        "{NO_TRANSACTION_TIMEOUT} SET LOCAL statement_timeout = {};
+        "{NO_TRANSACTION_TIMEOUT} {}
          SELECT pg_replication_slot_advance(slot_name, '{lsn}') FROM pg_replication_slots
          WHERE slot_name = {} AND confirmed_flush_lsn < '{lsn}'",
-        TIMEOUT.as_millis(),
+        Profile::within(TIMEOUT),
         literal(slot)
     );
     Ok(control.client().batch_execute(&statements).await?)
@@ -205,8 +224,14 @@ fn gap(config: &ConnectorConfig, slot: Option<&SlotState>, cause: &str) -> Rewin
         Some(_) if config.adopt_slot => "Once the connector is running,",
         Some(_) => "Start once with --adopt-slot, then",
     };
+    let can_recover = config.delivery == Delivery::ExactlyOnce && !config.capture.is_enabled() && !config.adopt_slot;
+    let recover = if can_recover {
+        "Set on.gap=recover to publish it from the table, in order. The alternative loses that order: "
+    } else {
+        ""
+    };
     Rewind::Gap(format!(
-        "slot {} cannot be rewound to the backup because {cause}. The topics lack what was published after the backup. {start} {repair}. See {RESTORE_GUIDE}",
+        "slot {} cannot be rewound to the backup because {cause}. The topics lack what was published after the backup. {recover}{start} {repair}. See {RESTORE_GUIDE}",
         config.slot
     ))
 }

@@ -20,7 +20,7 @@ const BOUNDED_TEXT_TYPES: [u32; 2] = [1042, 1043];
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) schema: Schema,
-    /// Its schema in the record key, if that has other enum labels.
+    /// Its schema in the record key, if that has other enum labels or another default.
     pub(super) key_schema: Option<Box<Schema>>,
     /// Whether the column lists select it. A key column is in the key either way.
     pub(super) is_published: bool,

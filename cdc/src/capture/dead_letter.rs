@@ -45,6 +45,6 @@ impl Layout {
         };
         let mut letter = poison.dead_letter(topic);
         letter.headers.splice(..0, transaction.context.headers.iter().cloned());
-        OutboxEvent { trace: transaction.context.trace.clone(), ..letter }
+        OutboxEvent { trace: transaction.trace(), ..letter }
     }
 }

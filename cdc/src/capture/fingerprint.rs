@@ -21,6 +21,7 @@ use super::value::Value;
 use crate::catalog::{CapturedTable, ColumnDetails, StoredRelation, TypeKind};
 use crate::postgres::pgoutput::Cell;
 
+const BPCHAR: u32 = 1042;
 /// Texts of `bytea`, of an array of it, and of numbers. A column accepts those that fit its type.
 static SAMPLES: [Cell; 3] = [
     Cell::Text(Bytes::from_static(br"\x01ff")),
@@ -43,14 +44,18 @@ pub(crate) struct Fingerprint {
     labels: u32,
     partition_count: u32,
     partitions: u32,
+    /// The forms of the key's values; 0 if an earlier release took the fingerprint.
+    key_form: u32,
 }
 
 /// Whether a table's records can still be trusted.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Stale(Cause),
-    /// They can if all of these hold.
-    TrustedIf(Vec<Probe>),
+#[derive(Debug, Default)]
+pub(crate) struct Verdict {
+    pub(crate) causes: Vec<Cause>,
+    /// Whether keys keep their shape, although their values are written in another form.
+    pub(crate) is_rekeyed: bool,
+    /// The first that does not hold gives a further cause.
+    pub(crate) probes: Vec<Probe>,
 }
 
 /// A question that only the rows can answer, about the relation with this OID.
@@ -60,7 +65,7 @@ pub(crate) enum Probe {
     IsEmpty(u32),
     /// A relation with a new file has a row that is older than the last check. `VACUUM FULL` keeps such rows, while
     /// `TRUNCATE` removes them and `ALTER TABLE` writes them again.
-    HasOldRow(u32),
+    HasOldRow(u32, Cause),
 }
 
 impl Probe {
@@ -68,7 +73,7 @@ impl Probe {
     pub(crate) fn cause(self) -> Cause {
         match self {
             Probe::IsEmpty(_) => Cause::PartitionAttached,
-            Probe::HasOldRow(_) => Cause::Rewritten,
+            Probe::HasOldRow(_, cause) => cause,
         }
     }
 }
@@ -105,36 +110,58 @@ impl Fingerprint {
         let is_new = |column: &&ColumnDetails| u32::from(column.number.unsigned_abs()) > self.last_column;
         let new_columns = table.details.columns.iter().filter(is_new).count() as u32;
         let has_gap = !added.is_empty() && self.last_column + new_columns < now.last_column;
-        let causes = [
-            (now.key != self.key, Cause::Key),
-            (now.form != self.form || has_gap, Cause::Columns),
-            (is_filled, Cause::Default),
-            (now.partitions != self.partitions, Cause::PartitionRemoved),
-            (now.publication != self.publication, Cause::Publication),
-        ];
-        if let Some((_, cause)) = causes.into_iter().find(|(applies, _)| *applies) {
-            return Verdict::Stale(cause);
-        }
-        let (known, new) = storage.relations.split_at(storage.relations.len().min(1 + now.partition_count as usize));
+        let is_recent = |transaction: u32| transaction.wrapping_sub(horizon).cast_signed() >= 0;
+        let is_key_altered = now.key_form != self.key_form || key_versions(table, layout).any(is_recent);
+        let (has_new_form, has_lost_partition) = (now.form != self.form || has_gap, now.partitions != self.partitions);
+        // Once a partition is gone, the count no longer tells which of them are new.
+        let (known, new): (Vec<_>, Vec<_>) = (0..).zip(&storage.relations).partition(|(index, relation)| {
+            if has_lost_partition {
+                *index == 0 || !is_recent(relation.attached_by)
+            } else {
+                *index <= now.partition_count
+            }
+        });
+        let [known, new] = [known, new].map(|relations| relations.into_iter().map(|(_, relation)| relation));
         let has_new_file = |relation: &&StoredRelation| relation.file != 0 && relation.file != relation.oid;
-        let mut probes = Vec::new();
         // A table that the publication lists by name cannot become unlogged, and its truncates are in the stream.
         let is_guarded = !table.is_partitioned && table.publication_entry != 0 && storage.streams_truncates;
-        if has_new_files && !(is_guarded && now.columns_version == self.columns_version) {
-            let is_recent = |relation: &&StoredRelation| relation.altered_by.wrapping_sub(horizon).cast_signed() >= 0;
-            probes.extend(
-                known.iter().filter(has_new_file).filter(is_recent).map(|relation| Probe::HasOldRow(relation.oid)),
-            );
-            if probes.is_empty() {
-                return Verdict::Stale(Cause::Rewritten);
-            }
+        let rewrite = if is_guarded && !is_key_altered {
+            Cause::Columns
+        } else if now.columns_version != self.columns_version {
+            Cause::Retyped
+        } else {
+            Cause::Rewritten
+        };
+        let may_be_rewritten = has_new_files && !(is_guarded && now.columns_version == self.columns_version);
+        let rewritten = known.filter(|it| may_be_rewritten && has_new_file(it) && is_recent(it.altered_by));
+        let mut probes = Vec::from_iter(rewritten.map(|relation| Probe::HasOldRow(relation.oid, rewrite)));
+        let causes = [
+            (now.publication != self.publication, Cause::Publication),
+            (may_be_rewritten && probes.is_empty() && !has_lost_partition, rewrite),
+            (has_lost_partition, Cause::PartitionRemoved),
+            (is_filled, Cause::Default),
+            (has_new_form, Cause::Columns),
+            (now.key != self.key || has_new_form && is_key_altered, Cause::Key),
+        ];
+        probes.extend(new.clone().filter(has_new_file).map(|relation| Probe::HasOldRow(relation.oid, rewrite)));
+        if !new.clone().all(|relation| relation.was_created_attached) {
+            probes.extend(new.filter(|relation| relation.file != 0).map(|relation| Probe::IsEmpty(relation.oid)));
         }
-        probes.extend(new.iter().filter(has_new_file).map(|relation| Probe::HasOldRow(relation.oid)));
-        if !new.iter().all(|relation| relation.was_created_attached) {
-            probes
-                .extend(new.iter().filter(|relation| relation.file != 0).map(|relation| Probe::IsEmpty(relation.oid)));
+        let is_rekeyed = now.key == self.key
+            && now.key_form != self.key_form
+            && (self.key_form != 0 || has_new_form && key_versions(table, layout).any(is_recent));
+        Verdict {
+            causes: causes.into_iter().filter_map(|(applies, cause)| applies.then_some(cause)).collect(),
+            is_rekeyed,
+            probes,
         }
-        Verdict::TrustedIf(probes)
+    }
+
+    /// A new field goes last, where earlier releases ignore it.
+    fn stored_fields(&mut self) -> [&mut u32; 11] {
+        let Fingerprint { topic, key, form, publication, files, columns_version, last_column, labels, .. } = self;
+        let (count, partitions, key_form) = (&mut self.partition_count, &mut self.partitions, &mut self.key_form);
+        [topic, key, form, publication, files, columns_version, last_column, labels, count, partitions, key_form]
     }
 
     /// The current fingerprint of as many columns, labels and partitions as this one has.
@@ -144,14 +171,7 @@ impl Fingerprint {
         for (number, type_id, column) in
             published(table, layout).filter(|(number, ..)| u32::from(number.unsigned_abs()) <= self.last_column)
         {
-            form += &format!("\0{number}\0{}\0{}\0", column.name, value_form(&column.schema));
-            // Masks, their salts and some modes show only in values.
-            let (encoder, mut written) =
-                (JsonEncoder::new(&column.schema, false, layout.options.types.decimal_format), Vec::new());
-            for sample in &SAMPLES {
-                column.value(sample, false).iter().for_each(|value| encoder.encode(value, &mut written));
-            }
-            form += &String::from_utf8_lossy(&written);
+            form += &format!("\0{number}\0{}\0{}", column.name, column_form(layout, column));
             labels.extend(storage.labels.get(&innermost_type(table, type_id)).into_iter().flatten());
         }
         labels.sort_unstable();
@@ -162,7 +182,13 @@ impl Fingerprint {
         let partitions = relations.get(1..).unwrap_or_default();
         let last_column = table.details.columns.last().map_or(0, |column| column.number.unsigned_abs().into());
         let last_column = last_column.max(storage.last_dropped.into());
+        let key_form = layout.key.iter().map(|index| {
+            let column = &layout.relation.relation.columns[*index];
+            let padding = if column.type_id == BPCHAR { column.type_modifier } else { 0 };
+            format!("{}{padding}", column_form(layout, &layout.columns[*index]))
+        });
         Fingerprint {
+            key_form: hash(String::from_iter(key_form).as_bytes()),
             topic: self.topic,
             key: hash(&layout.key_signature()),
             form: hash(form.as_bytes()).wrapping_add(sum(labels.iter().copied())),
@@ -187,6 +213,25 @@ fn published<'a>(
     columns.filter_map(|(_, column)| {
         table.details.column(&column.name).map(|details| (details.number, details.type_id, column))
     })
+}
+
+/// The transactions that last altered the key's columns and their enum labels.
+fn key_versions(table: &CapturedTable, layout: &Layout) -> impl Iterator<Item = u32> {
+    layout.key.iter().filter_map(|index| table.details.column(&layout.columns[*index].name)).flat_map(|column| {
+        let own = table.storage.columns_altered_by.get(usize::from(column.number.unsigned_abs()).wrapping_sub(1));
+        let labels = table.storage.labels.get(&innermost_type(table, column.type_id)).into_iter().flatten();
+        labels.map(|(_, version)| version).chain(own).copied()
+    })
+}
+
+/// Masks, their salts and some modes show only in values.
+fn column_form(layout: &Layout, column: &super::column::Column) -> String {
+    let (encoder, mut written) =
+        (JsonEncoder::new(&column.schema, false, layout.options.types.decimal_format), Vec::new());
+    for sample in &SAMPLES {
+        column.value(sample, false).iter().for_each(|value| encoder.encode(value, &mut written));
+    }
+    format!("{}\0{}", value_form(&column.schema), String::from_utf8_lossy(&written))
 }
 
 /// The part of a schema that decides how a value is written. A wider `varchar` or `numeric` has the same.
@@ -227,22 +272,8 @@ fn sum(pairs: impl Iterator<Item = (u32, u32)>) -> u32 {
 
 /// The fields as little-endian numbers in base64, without trailing zeroes.
 impl From<Fingerprint> for String {
-    fn from(fingerprint: Fingerprint) -> String {
-        let Fingerprint {
-            topic,
-            key,
-            form,
-            publication,
-            files,
-            columns_version,
-            last_column,
-            labels,
-            partition_count,
-            partitions,
-        } = fingerprint;
-        let numbers =
-            [topic, key, form, publication, files, columns_version, last_column, labels, partition_count, partitions];
-        let bytes = numbers.map(u32::to_le_bytes).concat();
+    fn from(mut fingerprint: Fingerprint) -> String {
+        let bytes = fingerprint.stored_fields().map(|field| field.to_le_bytes()).concat();
         STANDARD_NO_PAD.encode(&bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)])
     }
 }
@@ -252,22 +283,10 @@ impl TryFrom<String> for Fingerprint {
 
     fn try_from(text: String) -> Result<Fingerprint, Self::Error> {
         let bytes = STANDARD_NO_PAD.decode(text)?;
-        let number = |index: usize| {
-            u32::from_le_bytes(std::array::from_fn(|at| bytes.get(4 * index + at).copied().unwrap_or(0)))
-        };
-        let [topic, key, form, publication, files, columns_version, last_column, labels, partition_count, partitions] =
-            std::array::from_fn(number);
-        Ok(Fingerprint {
-            topic,
-            key,
-            form,
-            publication,
-            files,
-            columns_version,
-            last_column,
-            labels,
-            partition_count,
-            partitions,
-        })
+        let mut fingerprint = Fingerprint::default();
+        for (field, bytes) in fingerprint.stored_fields().into_iter().zip(bytes.chunks(4)) {
+            *field = u32::from_le_bytes(std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0)));
+        }
+        Ok(fingerprint)
     }
 }

@@ -18,7 +18,7 @@ use super::layout::default_key;
 use super::options::{CaptureOptions, Format, qualified};
 use super::patterns::Pattern;
 use super::schema::Schema;
-use crate::catalog::{CapturedTable, TableDetails, TypeCatalog, TypeKind};
+use crate::catalog::{CapturedTable, ColumnDetails, TableDetails, TypeCatalog, TypeKind};
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::Column;
 
@@ -39,13 +39,16 @@ pub(crate) struct SelectedColumns {
     partitioned: BTreeMap<u32, (Secrets, Vec<u32>)>,
     #[serde(default, skip_serializing_if = "KeyLabels::is_empty")]
     key_labels: KeyLabels,
+    /// The same for the key columns' default expressions.
+    #[serde(default, skip_serializing_if = "KeyLabels::is_empty")]
+    key_defaults: KeyLabels,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     types: StoredTypes,
 }
 
 impl SelectedColumns {
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.key_labels.is_empty() && self.types.is_empty()
+        self.entries.is_empty() && self.key_labels.is_empty() && self.key_defaults.is_empty() && self.types.is_empty()
     }
 }
 
@@ -64,6 +67,7 @@ struct Known {
     /// The hashes of the entries that have matched a column.
     matched: BTreeSet<u32>,
     key_labels: KeyLabels,
+    key_defaults: KeyLabels,
     types: FormerTypes,
 }
 
@@ -181,6 +185,15 @@ impl CaptureOptions {
         Some(schema)
     }
 
+    /// A key column with the default that the keys of `topic` first had, if it has another one now.
+    pub(super) fn with_first_default(&self, topic: &str, column: &ColumnDetails) -> Option<ColumnDetails> {
+        let current = self.keys_have_schemas().then(|| column.default.as_deref().unwrap_or_default())?;
+        // All sequences give the same schema, so they share an entry.
+        let current = if current.starts_with("nextval(") { "nextval()" } else { current };
+        let first = self.history.0.lock().key_defaults.pin(key_column(topic, &column.name), current)?;
+        (first != current).then(|| ColumnDetails { default: Some(first).filter(|it| !it.is_empty()), ..column.clone() })
+    }
+
     fn keys_have_schemas(&self) -> bool {
         !matches!(self.formats()[0], Format::Json { with_schema: false, .. })
     }
@@ -235,6 +248,7 @@ impl CaptureOptions {
     /// Adds what an earlier process has stored.
     pub(crate) fn restore_selected_columns(&self, stored: &SelectedColumns) {
         let mut known = self.history.0.lock();
+        known.key_defaults.restore(&stored.key_defaults);
         known.key_labels.restore(&stored.key_labels);
         known.types.restore(&stored.types);
         let entries: BTreeSet<u32> = self.entries().map(|(_, pattern)| hash(&pattern.text)).collect();
@@ -268,6 +282,7 @@ impl CaptureOptions {
         self.observe_tables(tables);
         self.pin_key_labels(tables);
         let (known, mut stored, mut count) = (self.history.0.lock(), SelectedColumns::default(), 0);
+        stored.key_defaults = known.key_defaults.clone();
         (stored.key_labels, stored.types) = (known.key_labels.clone(), known.types.stored());
         let mut fits = |more: usize| {
             count += more;

@@ -100,7 +100,11 @@ impl Layout {
         let topic = options.unrouted_topic(name);
         for index in &key {
             let column = &mut columns[*index];
-            column.key_schema = options.key_schema(&topic, &column.name, &column.schema).map(Box::new);
+            let first = details.column(&column.name).and_then(|known| options.with_first_default(&topic, known));
+            let described = &relation.relation.columns[*index];
+            let first = first.map(|known| Column::new(name, described, Some(&known), &details.types, options).schema);
+            let schema = first.as_ref().unwrap_or(&column.schema);
+            column.key_schema = options.key_schema(&topic, &column.name, schema).or(first).map(Box::new);
         }
         apply_plan(options, &plan, name, &mut columns)?;
         Ok(Layout {

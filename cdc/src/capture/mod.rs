@@ -3,7 +3,6 @@
 pub(crate) mod avro;
 mod change;
 mod column;
-mod context;
 mod dead_letter;
 mod envelope;
 mod error;
@@ -34,8 +33,8 @@ pub(crate) mod value;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use crate::router::context::CONTEXT_PREFIX;
 pub(crate) use change::{Change, Rows};
-pub(crate) use context::CONTEXT_PREFIX;
 pub use envelope::is_envelope_field;
 pub(crate) use error::{ChangeError, LayoutError};
 pub(crate) use fingerprint::{Fingerprint, Probe, Verdict, hash};

@@ -214,6 +214,9 @@ impl CaptureOptions {
         if let Some(index) = PRESET_MODES.iter().position(|(mode, ..)| *mode == name) {
             self.explicit_modes[index] = true;
         }
+        if name == "skipped.operations" {
+            self.snapshot.keeps_removed_rows = value.contains('t');
+        }
         self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)))
     }
 

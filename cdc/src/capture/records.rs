@@ -13,7 +13,7 @@ use super::metadata::Metadata;
 use super::notices::NoticeTopic;
 use super::options::{CaptureOptions, DeleteHandling};
 use super::record_size::RecordSize;
-use super::stored::{self, KeyForm, RUN_ID_HEADER};
+use super::stored::{self, KeyValues, RUN_ID_HEADER};
 use super::template::{Subject, Template};
 use super::transaction::Transaction;
 use super::value::Value;
@@ -28,6 +28,7 @@ const METADATA_BYTES: usize = 256;
 #[derive(Debug)]
 pub(crate) struct StaleKey {
     pub(crate) bytes: Bytes,
+    pub(crate) values: KeyValues,
     pub(crate) partition: i32,
 }
 
@@ -122,19 +123,10 @@ impl Capture {
         out: &mut Vec<OutboxEvent>,
     ) -> Result<(), ChangeError> {
         let old = OldRow { is_key_only: true, cells: vec![Cell::Null; layout.columns.len()] };
-        let (change, form) = (&Change { rows: Rows::Delete(&old), ..*place }, layout.key_form(&key.bytes));
+        let change = &Change { rows: Rows::Delete(&old), ..*place };
         layout.events(change.rows).try_for_each(|event| {
-            EventWriter {
-                capture: self,
-                layout,
-                change,
-                transaction,
-                now_micros,
-                event,
-                order: 1,
-                stale: Some((key, &form)),
-            }
-            .write(out.len(), out)
+            EventWriter { capture: self, layout, change, transaction, now_micros, event, order: 1, stale: Some(key) }
+                .write(out.len(), out)
         })
     }
 
@@ -200,7 +192,7 @@ struct EventWriter<'a> {
     /// The event's number within its change, from 1.
     order: i64,
     /// For a delete of a resynchronization, the key that takes the place of the old row.
-    stale: Option<(&'a StaleKey, &'a KeyForm)>,
+    stale: Option<&'a StaleKey>,
 }
 
 impl<'a> EventWriter<'a> {
@@ -209,14 +201,14 @@ impl<'a> EventWriter<'a> {
         let (options, templates) = (&self.layout.options, &self.layout.templates);
         let key = templates.key.as_ref().zip(self.row(Row::Latest));
         let key = match self.stale {
-            Some((stale, _)) => Some(stale.bytes.clone()),
+            Some(stale) => Some(stale.bytes.clone()),
             None => key.map(|(template, row)| write_key(self.layout, template, row)).transpose()?,
         };
         let mut push = |key, value, partition: Option<i32>| {
             let number = self.change.number.wrapping_add((out.len() - start) as u32);
             out.push(OutboxEvent {
                 topic: Arc::clone(self.layout.topic()),
-                partition: partition.or(self.stale.map(|(stale, _)| stale.partition)),
+                partition: partition.or(self.stale.map(|stale| stale.partition)),
                 key,
                 value,
                 headers: self.headers(number)?,
@@ -256,8 +248,6 @@ impl<'a> EventWriter<'a> {
             let presence = |is_present: bool| if is_present { Value::Boolean(true) } else { Value::Null };
             Ok(match slot {
                 Slot::Column(_, index) if let Some(value) = self.stale_value(index) => value.clone(),
-                // The current key's columns would be zeroes, which may be those of a row that exists.
-                Slot::HasRow(_) if matches!(self.stale, Some((_, KeyForm::Replaced))) => Value::Null,
                 Slot::Column(row, index) => match self.row(row) {
                     Some(row) => size.value(&columns[index], row.cell(index), row.is_key_only)?,
                     None => Value::Null,
@@ -271,8 +261,7 @@ impl<'a> EventWriter<'a> {
     }
 
     fn stale_value(&self, column: usize) -> Option<&'a Value<'static>> {
-        let (_, KeyForm::Current(values)) = self.stale? else { return None };
-        values.iter().find(|(index, _)| *index == column).map(|(_, value)| value)
+        self.stale?.values.iter().find(|(index, _)| *index == column).map(|(_, value)| value)
     }
 
     fn row(&self, row: Row) -> Option<Image<'a>> {

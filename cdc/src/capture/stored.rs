@@ -29,16 +29,8 @@ const SOURCE_VERSION: u8 = b'8';
 
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-/// How a stored key relates to those that the table has now.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum KeyForm {
-    /// The values of the key's columns, by index.
-    Current(Vec<(usize, Value<'static>)>),
-    /// It has other fields, so no consumer takes it for a current key.
-    Replaced,
-    /// It may stand for the same row as a current key with other bytes.
-    Reencoded,
-}
+/// The values of a key's columns, by index.
+pub(crate) type KeyValues = Vec<(usize, Value<'static>)>;
 
 /// What a record's value says about its row.
 #[derive(Debug, PartialEq, Eq)]
@@ -100,28 +92,54 @@ impl Layout {
         !self.options.skips("d") && self.options.flatten.deletes() != Some(DeleteHandling::Drop)
     }
 
-    pub(crate) fn key_form(&self, key: &[u8]) -> KeyForm {
+    /// An estimate of the bytes that each record has apart from its row's values.
+    pub(crate) fn record_overhead(&self) -> u64 {
+        const HEADERS_AND_METADATA: usize = 500;
+        let key = if self.templates.key.as_ref().is_some_and(|key| key.subject().is_none()) {
+            self.key_signature().len()
+        } else {
+            0
+        };
+        if self.templates.value.subject().is_some() {
+            return (key + HEADERS_AND_METADATA) as u64;
+        }
+        let empty = self.templates.value.write(0, |_| Ok::<_, MismatchError>(Value::Null)).unwrap_or_default();
+        let names: usize = self.columns.iter().map(|column| column.name.len() + 8).sum();
+        (key + empty.len() + names + HEADERS_AND_METADATA) as u64
+    }
+
+    /// Reads a stored key. `None` if it has other columns or another encoding than the table's keys have now, so that its
+    /// delete could match a live row.
+    pub(crate) fn key_values(&self, key: &[u8]) -> Option<KeyValues> {
         let decode = |(index, stored): (usize, Stored<'_>)| match stored {
             Stored::Avro(value) => Some((index, value.into_owned())),
             Stored::Json(raw) => {
                 Some((index, json_value(&self.columns[index].schema, &serde_json::from_str(raw.get()).ok()?)?))
             }
         };
-        if let Some(values) =
-            self.templates.key.as_ref().and_then(|template| template.read(key)?.into_iter().map(decode).collect())
-        {
-            let values: Vec<(usize, Value<'static>)> = values;
-            return if values.iter().any(|(index, value)| self.has_other_scale(*index, value)) {
-                KeyForm::Reencoded
-            } else {
-                KeyForm::Current(values)
-            };
-        }
-        let is_avro = self.templates.key.as_ref().is_none_or(|template| template.subject().is_some());
-        match (payload(key).flatten(), payload(&self.key_signature()).flatten()) {
-            (Some(stored), Some(current)) if !is_avro && !stored.keys().eq(current.keys()) => KeyForm::Replaced,
-            _ => KeyForm::Reencoded,
-        }
+        let values: KeyValues =
+            self.templates.key.as_ref()?.read(key)?.into_iter().map(decode).collect::<Option<_>>()?;
+        (!values
+            .iter()
+            .any(|(index, value)| self.has_other_scale(*index, value) || self.has_other_spelling(*index, value)))
+        .then_some(values)
+    }
+
+    /// Whether `value` is a time or a UUID as text, which the column at `index` would write differently.
+    fn has_other_spelling(&self, index: usize, value: &Value<'_>) -> bool {
+        const DATE: u32 = 1082;
+        const TIMESTAMP: u32 = 1114;
+        const TIMESTAMPTZ: u32 = 1184;
+        const UUID: u32 = 2950;
+        let Value::String(text) = value else { return false };
+        let zone = match self.relation.relation.columns[index].type_id {
+            DATE | TIMESTAMP => "",
+            TIMESTAMPTZ => "+00",
+            UUID => return text.len() != 36 || text.bytes().any(|byte| byte.is_ascii_uppercase()),
+            _ => return false,
+        };
+        let cell = Cell::Text(text.replace('T', " ").replace('Z', zone).into());
+        !matches!(self.columns[index].value(&cell, false), Ok(Value::String(written)) if *written == **text)
     }
 
     /// Whether `value` is a decimal as text, with more or fewer digits after the point than the column at `index` has.
@@ -145,7 +163,7 @@ impl Layout {
         if let Some(fields) = payload(key).flatten() {
             return serde_json::to_string(&fields).unwrap_or_default();
         }
-        let KeyForm::Current(values) = self.key_form(key) else {
+        let Some(values) = self.key_values(key) else {
             return key.iter().map(|byte| format!("{byte:02x}")).collect();
         };
         let value = |index| {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::change::{Change, Rows};
-use super::context::{Context, ContextError};
 use super::layout::Layout;
 use crate::postgres::Lsn;
 use crate::router::Header;
+use crate::router::context::{Context, ContextError};
 
 /// A committed transaction. Its size depends on the number of captured tables, not on the number of changes.
 #[derive(Debug, Clone)]
@@ -63,6 +63,10 @@ impl Transaction {
     /// Applies a message with [`CONTEXT_PREFIX`](super::CONTEXT_PREFIX) to the later changes. An error is only to be logged.
     pub(crate) fn set_context(&mut self, content: &[u8]) -> Result<(), ContextError> {
         self.context.replace(content)
+    }
+
+    pub(crate) fn trace(&self) -> Option<pillion_trace_context::TraceContext> {
+        self.context.trace.clone()
     }
 
     /// Whether no event has been counted.

@@ -172,7 +172,7 @@ fn infer(catalog: &Catalog, candidate: &Candidate, lineage: &[Ancestor], is_outb
 
 /// A commit can be decoded before other sessions see it, for example while it waits for a synchronous standby. Until
 /// then the catalogs do not show a table that it created or attached.
-pub(super) async fn until_visible(client: &Client, transaction_id: u32) -> Result<(), ControlError> {
+pub(crate) async fn until_visible(client: &Client, transaction_id: u32) -> Result<(), ControlError> {
     let query = "select from pg_locks where locktype = 'transactionid' and granted and transactionid = $1::xid
         and mode = 'ExclusiveLock'";
     while !client.query(query, &[&transaction_id.to_string()]).await?.is_empty() {

@@ -18,7 +18,7 @@ pub(crate) struct Publication {
     /// `publish_generated_columns = stored`.
     pub(crate) sends_generated: bool,
     /// Whether it covers tables that it does not list: all tables, or those of a schema.
-    pub(super) is_implicit: bool,
+    pub(crate) is_implicit: bool,
     /// Whether it lists the outbox's tables and covers nothing else.
     pub(super) is_dedicated: bool,
 }

@@ -14,6 +14,8 @@ pub(crate) struct Storage {
     pub(crate) relations: Vec<StoredRelation>,
     /// Changes with any `ALTER` of a column.
     pub(crate) columns_version: u32,
+    /// The transaction that last altered each column, from column number 1.
+    pub(crate) columns_altered_by: Vec<u32>,
     /// The highest number of a column that was dropped.
     pub(crate) last_dropped: u16,
     /// The numbers of the columns that were added with a default which older rows do not store.
@@ -80,7 +82,8 @@ pub(super) async fn load(
                 where created.attrelid = c.oid and created.attnum = -1 and age(altered.xid) between 0 and slot.age
                     and (not altered.xid = created.xmin or c.relfilenode not in (0, c.oid)))
                 or exists (select from pg_enum where age(xmin) between 0 and (table slot)),
-            case when c.oid = m.root then (select max(attnum) from pg_attribute where attrelid = c.oid and attisdropped) end
+            case when c.oid = m.root then (select max(attnum) from pg_attribute where attrelid = c.oid and attisdropped) end,
+            array(select xmin::text::oid from pg_attribute where attrelid = c.oid and c.oid = m.root and attnum > 0 order by attnum)
         from unnest($1::oid[], $2::oid[]) m (root, oid) join pg_class c on c.oid = m.oid
         left join pg_inherits i on i.inhrelid = c.oid and c.oid <> m.root left join pg_publication p on p.pubname = $3
         order by c.oid <> m.root, age(i.xmin) >= 0, age(i.xmin) desc, c.oid"
@@ -107,6 +110,7 @@ pub(super) async fn load(
             storage.publication_version = row.try_get::<_, i32>(8)?.cast_unsigned();
             (storage.streams_truncates, storage.allows_snapshot) = (row.try_get(9)?, row.try_get(10)?);
             storage.last_dropped = row.try_get::<_, Option<i16>>(12)?.map_or(0, i16::unsigned_abs);
+            storage.columns_altered_by = row.try_get(13)?;
             storage.labels = Arc::clone(&labels);
         }
     }

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use pillion_client::Compression;
 use pillion_settings::Kind::{Int, Long};
-use pillion_settings::{Parser, Setting, Table, field, text};
+use pillion_settings::{Parser, Setting, Table, choice, choice_in_any_case, field, text};
 
 use super::ConfigError;
+use super::debezium::{CONVERTERS, DebeziumOutbox};
 use super::rows::{bytes, within};
 use super::schedule::ScheduleOptions;
 use crate::postgres::Leadership;
 use crate::progress::SourceName;
-use crate::router::is_topic_name;
+use crate::router::{Converter, is_topic_name};
 
 /// Settings of the connection to Kafka, and the place for any new connector option that does not concern table capture.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,10 +30,20 @@ pub struct KafkaOptions {
     /// `producer.connections.max.idle.ms`: an unused connection is closed after this time. Default 3 minutes; `None`
     /// (0 or -1) keeps it open.
     pub connections_max_idle: Option<Duration>,
+    pub(crate) key_converter: Converter,
+    pub(crate) value_converter: Converter,
+    pub(crate) debezium: Option<DebeziumOutbox>,
+    pub(crate) compression: Compression,
     /// Set while the connector runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
     pub(crate) schedule: ScheduleOptions,
     pub(crate) outbox_retention: Option<Duration>,
+    /// `on.gap=recover`.
+    pub(crate) recovers: bool,
+    /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
+    pub(crate) configured: Vec<(String, Vec<crate::postgres::TableName>)>,
+    /// Whether the configuration sets `slot.name`.
+    pub(crate) has_named_slot: bool,
     /// Whether `on.error` applies to a row that lacks a column. In production a wrong setting must not divert every row.
     pub(crate) tolerates_missing_columns: bool,
 }
@@ -54,8 +66,12 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
     // The name is Kafka Connect's, because `connections.max.idle.ms` without a prefix is the broker's setting.
     Row::new("producer.connections.max.idle.ms", idle_time(), "180000", field!(connections_max_idle),
         "the time after which the connector closes an unused connection to the cluster"),
+    Row::new("producer.compression.type", codec(), "none", field!(compression),
+        "the codec with which the connector compresses its batches"),
     Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
         "the age at which the process deletes published outbox rows"),
+    Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "stop", field!(recovers),
+        "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table"),
 ]);
 
 /// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit
@@ -67,6 +83,11 @@ fn progress_prefix() -> Parser<String> {
             is_topic_name(prefix) && prefix.len() <= 150 && !prefix.ends_with(|c: char| c.is_ascii_digit())
         })
         .deferred()
+}
+
+fn codec() -> Parser<Compression> {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    choice_in_any_case(&[("none", Compression::None), ("gzip", Gzip), ("snappy", Snappy), ("lz4", Lz4), ("zstd", Zstd)])
 }
 
 fn transaction_timeout() -> Parser<Duration> {
@@ -88,16 +109,23 @@ fn idle_time() -> Parser<Option<Duration>> {
 
 impl Default for KafkaOptions {
     fn default() -> KafkaOptions {
-        SETTINGS.with_defaults(KafkaOptions {
+        SETTINGS.with_defaults(CONVERTERS.with_defaults(KafkaOptions {
+            key_converter: Converter::default(),
+            value_converter: Converter::default(),
+            debezium: None,
             progress_topic_prefix: String::new(),
             max_request_size: None,
             transaction_timeout: Duration::ZERO,
             connections_max_idle: None,
+            compression: Compression::None,
             leadership: None,
             outbox_retention: None,
+            recovers: false,
+            configured: Vec::new(),
+            has_named_slot: false,
             tolerates_missing_columns: false,
             schedule: ScheduleOptions::default(),
-        })
+        }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The two kinds of connector, outbox and tables: the options that only one of them has, and the defaults that differ.
 
-use super::{ConfigError, ConnectorConfig, Delivery, SETTINGS, SourceMode, schedule, source};
+use super::{ConfigError, ConnectorConfig, Delivery, SETTINGS, SourceMode, debezium, schedule, source};
 use crate::capture::{CaptureOptions, capture_settings, is_mask};
 use crate::postgres::TableName;
 use crate::router;
@@ -40,6 +40,7 @@ impl ConnectorConfig {
     pub fn is_outbox_option(name: &str) -> bool {
         ["message.prefix", "outbox.retention.ms", "snapshot", router::OPERATION_NAME].contains(&name)
             || source::POLLING.find(name).is_some()
+            || debezium::CONVERTERS.find(name).is_some()
             || schedule::SETTINGS.find(name).is_some()
             || router::SETTINGS.find(name).is_some()
     }

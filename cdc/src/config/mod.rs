@@ -11,6 +11,7 @@ use crate::postgres::{Lsn, PostgresUrl, TableName, TableNameError};
 use crate::router::{OptionError, Router, RouterOptions, TopicRouteError};
 use crate::status::Status;
 
+mod debezium;
 mod kafka;
 mod kind;
 mod memory;
@@ -22,9 +23,11 @@ mod tables;
 mod tests;
 mod topic_creation;
 
+pub use debezium::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
 pub use kafka::{KafkaOptions, tolerate_migrations};
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
+pub use schedule::schedule_table;
 pub use source::{SnapshotMode, SourceMode, SourceOptions};
 pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings};
 
@@ -136,7 +139,7 @@ pub struct ConnectorConfig {
     /// `max.bytes.in.flight`: records sent and not yet acknowledged, in bytes. Default 8 MiB: a few round trips'
     /// worth at full speed, within a sidecar's memory.
     pub bytes_in_flight_max: usize,
-    /// `commit.interval.ms`: least time from one Kafka transaction's commit to the next, 0 to 10 ms; 2 ms. A row on a quiet
+    /// `commit.interval.ms`: least time from one Kafka transaction's commit to the next, 0 to 1 s; 2 ms. A row on a quiet
     /// stream does not wait. A commit usually costs pillion's broker three syncs, on a disk that Postgres may share.
     pub commit_interval: Duration,
     /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
@@ -275,6 +278,8 @@ impl ConnectorConfig {
         let reason =
             "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune` instead";
         require(!is_pruned || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
+        let reason = "on.gap=recover needs the stored progress of exactly-once";
+        require(!self.kafka.recovers || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;

@@ -4,7 +4,8 @@ use pillion_settings::Kind::{Int, List, Long, Text};
 use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 
 use super::{
-    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, kafka, schedule, source, tables,
+    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, debezium, kafka, schedule, source,
+    tables,
 };
 use crate::postgres::Lsn;
 use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
@@ -60,14 +61,14 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
     Row::new("accept.timeline", exact_boolean(), "false", field!(accept_timeline),
         "whether to resume although the database was replaced, changed timeline or lost published commits; use it for one start, then remove it"),
 ], source::MODES.nested(field!(source_options)), vec![
-    Row::new("commit.interval.ms", within::<u64>(0, 10).duration(1), "2", field!(commit_interval),
+    Row::new("commit.interval.ms", within::<u64>(0, 1000).duration(1), "2", field!(commit_interval),
         "the minimum time between two Kafka transaction commits, which limits disk syncs; with the process's own broker, it applies only if it is set"),
 ], source::POLLING.nested(field!(source_options)), schedule::SETTINGS.nested(field!(kafka.schedule)), vec![
     Row::new("max.bytes.in.flight", bytes(), "8388608", field!(bytes_in_flight_max),
         "the maximum number of bytes sent but not yet acknowledged, which bounds memory use"),
     Row::new("max.row.bytes", within(1024, 1 << 30), "16777216", field!(row_bytes_max),
         "the maximum size of a row in bytes; on.error applies to a larger row"),
-]].into_iter().flatten().collect());
+], debezium::CONVERTERS.nested(field!(kafka))].into_iter().flatten().collect());
 
 /// The settings of the connector and of its router, in the order of the manual.
 pub fn connector_settings() -> impl Iterator<Item = &'static Description> {

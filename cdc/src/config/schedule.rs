@@ -47,6 +47,11 @@ impl Default for ScheduleOptions {
     }
 }
 
+/// The value of `schedule.table`.
+pub fn schedule_table(config: &ConnectorConfig) -> Option<&TableName> {
+    config.kafka.schedule.table.as_ref()
+}
+
 pub(super) fn problem(config: &ConnectorConfig) -> Option<ConfigError> {
     let table = config.kafka.schedule.table.as_ref().filter(|table| is_named(&config.tables, table))?;
     let reason = "table.include.list names it too, so its events would be published at once; remove it there";

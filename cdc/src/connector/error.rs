@@ -65,7 +65,7 @@ pub enum ConnectorError {
     Start(StartError),
     /// The slot sends other rows than were published from the same positions.
     #[error(
-        "{0}. If the tables or message.prefix were just changed, run once more with the previous settings. Otherwise the database was restored and its history has diverged: check the effects of the events that it lost, then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. Everything committed after that position is published, possibly for a second time"
+        "{0}. If the tables or message.prefix were just changed, run once more with the previous settings. Otherwise the database was restored and its history has diverged: run `pillion recover`, which names the events that it lost. (A start with --accept-timeline or accept.timeline=true resumes from the slot's position, and may repeat events.)"
     )]
     OtherHistory(Divergence),
     /// Its thread could not be started, or broke off.
@@ -94,7 +94,7 @@ impl ConnectorError {
         let text = match &self {
             ConnectorError::Start(error) => error.for_tables(),
             ConnectorError::OtherHistory(divergence) => Some(format!(
-                "{divergence}. If publication.name was just changed, run once more with the previous one. Otherwise the database was restored and its history has diverged: start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. The tables are then resynchronized. If the status reports a table as stale instead, run `pillion cdc resync`"
+                "{divergence}. If publication.name was just changed, run once more with the previous one. Otherwise the database was restored and its history has diverged: run `pillion recover`, or start once with --accept-timeline or accept.timeline=true, to resume from the slot's position. The tables are then resynchronized. If the status reports a table as stale instead, run `pillion cdc resync`"
             )),
             _ => None,
         };

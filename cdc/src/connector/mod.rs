@@ -15,8 +15,10 @@
 
 mod error;
 mod former_owner;
+pub(crate) mod recovery;
 mod refusals;
 mod relay;
+pub(crate) mod renaming;
 mod row;
 mod run;
 pub(crate) mod start;
@@ -105,14 +107,17 @@ impl Connector {
         config.validate().map_err(ConnectorError::Config)?;
         if config.capture.is_enabled() {
             let source = PostgresSource::new(&config);
-            return run::run(config, source, cluster, cancelled).await;
+            return run::run(config, source, &cluster, cancelled).await;
         }
         if config.source_options.mode == SourceMode::Polling {
             let source = PollingSource::new(&config);
-            return run::run(config, source, cluster, cancelled).await;
+            return run::run(config, source, &cluster, cancelled).await;
+        }
+        if config.kafka.recovers {
+            return Box::pin(recovery::unattended::run(config, &cluster, cancelled)).await;
         }
         // Also without `snapshot=initial`: a snapshot that was interrupted is always finished.
         let source = SnapshotSource::new(&config);
-        run::run(config, source, cluster, cancelled).await
+        run::run(config, source, &cluster, cancelled).await
     }
 }

@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
-use pillion_trace_context::causes;
 use pillion_trace_context::conventions::{self, operation_type};
 use pillion_trace_context::telemetry::{self, RecordTracer, RecordTracerProvider};
+use pillion_trace_context::{TraceContext, causes};
 
 use super::row::RowPosition;
 use crate::publish::{Delivered, PublishError};
@@ -23,6 +23,8 @@ mod tests;
 
 /// The most attributes that a span gets in addition to the common ones.
 const ROW_ATTRIBUTES: usize = 10;
+/// The description of a change's error, whose reason may quote a column's value.
+const CHANGE_REJECTED: &str = "the change cannot be published";
 
 /// Starts spans for one connector.
 pub(super) struct Relay {
@@ -37,6 +39,7 @@ pub(super) struct RelaySpan {
     /// Boxed, because every row in flight has room for an `Option<RelaySpan>`.
     span: Box<Span>,
     transaction_rows: Arc<AtomicU64>,
+    has_error: bool,
 }
 
 impl Relay {
@@ -66,14 +69,22 @@ impl Relay {
         transaction_rows: &Arc<AtomicU64>,
     ) -> Option<RelaySpan> {
         let commit_time = UNIX_EPOCH + Duration::from_micros(u64::try_from(commit_time_micros).unwrap_or(0));
-        let mut span = self.tracer.as_ref()?.start_child(event.trace.as_mut()?, || {
-            let mut attributes = Vec::with_capacity(self.common.len() + ROW_ATTRIBUTES);
-            attributes.extend_from_slice(&self.common);
-            let builder = SpanBuilder::from_name(conventions::OUTBOX_RELAY).with_kind(SpanKind::Producer);
-            builder.with_start_time(commit_time).with_attributes(attributes)
-        })?;
-        describe(&mut span, event, position, commit_time);
-        Some(RelaySpan { span: Box::new(span), transaction_rows: Arc::clone(transaction_rows) })
+        let mut span = self.start_span(event.trace.as_mut()?, commit_time, transaction_rows)?;
+        describe(&mut span.span, event, position, commit_time);
+        if let Some(reason) = dead_letter_reason(event) {
+            span.set_error("dead_letter", reason.to_owned());
+        }
+        Some(span)
+    }
+
+    /// Records a row that is skipped or stops the connector. A table's change has no `reason`.
+    pub(super) fn reject(&self, trace: Option<TraceContext>, position: &RowPosition, reason: Option<String>) {
+        if let Some(mut span) =
+            trace.and_then(|mut trace| self.start_span(&mut trace, SystemTime::now(), &Arc::default()))
+        {
+            span.span.set_attribute(KeyValue::new(conventions::PILLION_COMMIT_LSN, position.commit_lsn.to_string()));
+            span.set_error("rejected", reason.unwrap_or_else(|| CHANGE_REJECTED.to_owned()));
+        }
     }
 
     /// [`start`](Self::start) for a record of a table's change. Its key consists of column values, which a span omits.
@@ -88,10 +99,28 @@ impl Relay {
         let position = RowPosition { id: event.id().cloned(), ..position.clone() };
         // So may its headers, with `add.headers`.
         let (key, headers) = (event.key.take(), std::mem::take(&mut event.headers));
-        let span = self.start(event, &position, commit_time_micros, transaction_rows);
+        let mut span = self.start(event, &position, commit_time_micros, transaction_rows);
         (event.key, event.headers) = (key, headers);
+        if let (Some(span), Some(_)) = (&mut span, dead_letter_reason(event)) {
+            span.set_error("dead_letter", CHANGE_REJECTED.to_owned());
+        }
         span
     }
+
+    fn start_span(&self, trace: &mut TraceContext, at: SystemTime, rows: &Arc<AtomicU64>) -> Option<RelaySpan> {
+        let span = self.tracer.as_ref()?.start_child(trace, || {
+            let mut attributes = Vec::with_capacity(self.common.len() + ROW_ATTRIBUTES);
+            attributes.extend_from_slice(&self.common);
+            let builder = SpanBuilder::from_name(conventions::OUTBOX_RELAY).with_kind(SpanKind::Producer);
+            // The database's clock may be ahead.
+            builder.with_start_time(at.min(SystemTime::now())).with_attributes(attributes)
+        })?;
+        Some(RelaySpan { span: Box::new(span), transaction_rows: Arc::clone(rows), has_error: false })
+    }
+}
+
+fn dead_letter_reason(event: &OutboxEvent) -> Option<&str> {
+    text(event.headers.iter().find(|header| &*header.key == "pillion.dead-letter.reason")?.value.as_deref())
 }
 
 fn describe(span: &mut Span, event: &OutboxEvent, position: &RowPosition, commit_time: SystemTime) {
@@ -137,9 +166,23 @@ impl RelaySpan {
 
     /// Ends the span of a record that was not stored.
     pub(super) fn failed(mut self, error: &PublishError) {
-        self.span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, error.kind()));
-        self.span.set_status(Status::error(causes::text(error)));
-        self.span.end();
+        self.set_error(error.kind(), causes::text(error));
+    }
+
+    /// The first error stays.
+    fn set_error(&mut self, kind: &'static str, description: String) {
+        if !std::mem::replace(&mut self.has_error, true) {
+            self.span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, kind));
+            self.span.set_status(Status::error(description));
+        }
+    }
+}
+
+impl Drop for RelaySpan {
+    fn drop(&mut self) {
+        if self.span.is_recording() {
+            self.set_error("given_up", "the session ended before the record was acknowledged".to_owned());
+        }
     }
 }
 

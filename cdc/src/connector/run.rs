@@ -33,10 +33,10 @@ const RESTART_DELAY: Duration = Duration::from_millis(20);
 const REFUSED_SESSIONS_MAX: u32 = 2;
 
 /// What lasts longer than a session.
-struct Engine<S: ReplicationSource, C: Cluster> {
+struct Engine<'a, S: ReplicationSource, C: Cluster> {
     config: ConnectorConfig,
     source: S,
-    cluster: C,
+    cluster: &'a C,
     cancelled: CancellationToken,
     /// Kept when only Postgres was lost, with what it has committed.
     publisher: Option<(C::Publisher, Option<Progress>)>,
@@ -71,12 +71,11 @@ struct TakenOver<P> {
 pub(super) async fn run<S: ReplicationSource, C: Cluster>(
     mut config: ConnectorConfig,
     source: S,
-    cluster: C,
+    cluster: &C,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
     config.capture.record_bytes_max = config.record_bytes_max();
-    let router = Router::new(config.router.clone()).map_err(|error| ConnectorError::Config(vec![error.into()]))?;
-    let router = router.with_row_bytes_max(config.row_bytes_max);
+    let router = config.new_router().map_err(|error| ConnectorError::Config(vec![error.into()]))?;
     let status = config.status.clone();
     let mut engine = Engine {
         config,
@@ -109,7 +108,7 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
     result
 }
 
-impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
+impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     async fn sessions(&mut self, router: &Router) -> Result<(), ConnectorError> {
         let relay = Relay::new(&self.config.client_id, &self.config.bootstrap_servers);
         let config = self.config.clone();
@@ -255,7 +254,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
 }
 
 /// Opening what a session needs: Postgres' stream, then the cluster, each tried again for as long as it takes.
-impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
+impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     /// `None` when cancelled.
     async fn open_session(&mut self) -> Result<Option<(ServerIdentity, S::Session)>, ConnectorError> {
         loop {
@@ -264,10 +263,15 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
                 self.config.status.set_state(State::WaitingForPostgres);
             }
             let cancelled = self.cancelled.clone();
-            let opened = tokio::select! {
-                biased;
-                () = cancelled.cancelled() => return Ok(None),
-                opened = self.source.open(self.resume.as_ref()) => opened,
+            let checking = Box::pin(super::renaming::check(&self.config, self.cluster));
+            let opened = match cancelled.run_until_cancelled(checking).await {
+                None => return Ok(None),
+                Some(Err(error)) => Err(error),
+                Some(Ok(())) => tokio::select! {
+                    biased;
+                    () = cancelled.cancelled() => return Ok(None),
+                    opened = self.source.open(self.resume.as_ref()) => opened,
+                },
             };
             match opened {
                 Ok(opened) => {
@@ -318,6 +322,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
     async fn stand_by(&mut self, error: &ReplicationError) {
         let reason = causes::text(error);
         self.config.status.set_state(State::Standby);
+        self.config.status.set_pending(0);
         self.config.status.set_error(&reason);
         let delay = self.postgres.failed(reason);
         let cancelled = self.cancelled.clone();
@@ -386,7 +391,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
 }
 
 /// Taking over from the previous producer: which progress record is ours, and whether the session agrees with it.
-impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
+impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     /// `database` is set for a polled database, which may then get a system id of its own in `server`. Returns `None`
     /// when cancelled.
     async fn take_over(
@@ -437,7 +442,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         let Some(database) = database else { return Ok(Some(shared.clone())) };
         loop {
             self.config.status.set_state(State::WaitingForBroker);
-            match self.cancelled.run_until_cancelled(identity::choose_name(&self.cluster, shared, database)).await {
+            match self.cancelled.run_until_cancelled(identity::choose_name(self.cluster, shared, database)).await {
                 None => return Ok(None),
                 Some(Ok(name)) => return Ok(Some(name)),
                 Some(Err(error)) => self.publisher_failed(error).await?,
@@ -464,6 +469,14 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
             start::same_capture(&self.config, progress).map_err(|error| ConnectorError::Config(vec![error]))?;
             let published = start::start_position(&self.config, server, name, progress, other_system)?;
             let has_diverged = self.diverged.as_ref() == Some(&published);
+            if let Some(cause) = start::accepted_gap(&self.config, server, name, progress, other_system) {
+                self.config.status.gap().accept_since(cause, self.config.status.anchor().published_until_ms());
+                self.config.status.anchor().set(None);
+            } else if has_diverged {
+                let cause = format!("the server lacks rows that were published before {}", published.end_lsn);
+                self.config.status.gap().accept(cause);
+                self.config.status.anchor().set(None);
+            }
             if has_diverged { Progress::up_to(server, server.slot.confirmed) } else { published }
         };
         if self.config.capture.is_enabled() && published.table_state().is_none() {

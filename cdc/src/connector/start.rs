@@ -44,6 +44,34 @@ pub(crate) fn start_position(
     })
 }
 
+/// The contradiction that would have failed this start without `adopt.slot` and `accept.timeline`.
+pub(crate) fn accepted_gap(
+    config: &ConnectorConfig,
+    server: &ServerIdentity,
+    name: &SourceName,
+    progress: Option<&Progress>,
+    other_system: Option<&str>,
+) -> Option<String> {
+    // `pillion dev` adopts the slot of a recreated database by itself, and republishes its rows.
+    if choices(config) == Choices::default() || config.kafka.tolerates_missing_columns {
+        return None;
+    }
+    let strict = ConnectorConfig { adopt_slot: false, accept_timeline: false, ..config.clone() };
+    let confirmed = server.slot.confirmed;
+    Some(match start_position(&strict, server, name, progress, other_system).err()? {
+        StartError::NoProgress { .. } => format!("the cluster had no record of the events before {confirmed}"),
+        StartError::SlotAhead { published, .. } | StartError::SlotGone { published, .. } => {
+            format!("the events between {published} and {confirmed} were skipped")
+        }
+        StartError::ServerBehind { published, .. } | StartError::Timeline { published, .. } => {
+            format!("a failover or a restore lost commits that were published before {published}")
+        }
+        StartError::System { was, is, .. } => {
+            format!("database system {is} replaced {was}, and the events before {confirmed} were skipped")
+        }
+    })
+}
+
 /// Keeps the mark if a session that starts at `published` continues exactly where `stored` ended, or else begins a new one.
 pub(crate) fn set_mark(
     config: &ConnectorConfig,
@@ -65,7 +93,14 @@ pub(crate) fn set_mark(
         let source = &config.source_options;
         let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
         let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
-        shared.set(Some(Mark { since: server.slot.first_transaction, covers_all, scope, letters: None }));
+        shared.set(Some(Mark {
+            since: server.slot.first_transaction,
+            covers_all,
+            has_joined: false,
+            scope,
+            letters: None,
+            earlier: None,
+        }));
     }
 }
 

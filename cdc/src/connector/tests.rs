@@ -87,7 +87,7 @@ fn start(
     let cluster = ScriptedCluster { is_transactional, ..ScriptedCluster::default() };
     cluster.verdicts.lock().extend(verdicts);
     let cancelled = CancellationToken::new();
-    let task = tokio::spawn(run::run(config.clone(), source, cluster.clone(), cancelled.clone()));
+    let task = spawn(config.clone(), source, cluster.clone(), cancelled.clone());
     Running { task, cancelled, record, cluster, config }
 }
 
@@ -313,7 +313,7 @@ async fn a_broker_that_does_not_answer_is_said_before_its_timeout() {
     let config = ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]);
     let (status, cancelled) = (config.status.clone(), CancellationToken::new());
     let cluster = ScriptedCluster { is_away: true, ..ScriptedCluster::default() };
-    let task = tokio::spawn(run::run(config, source, cluster, cancelled.clone()));
+    let task = spawn(config, source, cluster, cancelled.clone());
     while status.snapshot().last_error.is_none() {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
@@ -332,4 +332,13 @@ async fn what_will_not_pass_stops_at_once() {
         let running = start(vec![Err(error), Ok(Vec::new())], &[], |_| {});
         assert!(matches!(running.task.await.unwrap(), Err(ConnectorError::Postgres(_))));
     }
+}
+
+fn spawn(
+    config: ConnectorConfig,
+    source: crate::source::scripted::ScriptedSource,
+    cluster: crate::publish::scripted::ScriptedCluster,
+    cancelled: CancellationToken,
+) -> tokio::task::JoinHandle<Result<(), ConnectorError>> {
+    tokio::spawn(async move { run::run(config, source, &cluster, cancelled).await })
 }

@@ -18,6 +18,9 @@ use crate::config::{ConnectorConfig, OnFailure};
 use crate::postgres::pace;
 use crate::publish::KafkaCluster;
 
+/// An unoptimized build needs about the default of 2 MiB for a start. Unused pages take no memory.
+const STACK_BYTES: usize = 8 << 20;
+
 /// [`Connector::run_on_thread`].
 pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     suspension::supervise(config, cancelled).await
@@ -27,7 +30,10 @@ pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -
 async fn run_until_ended(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     match config.on_failure {
         OnFailure::Stop => attempt(config, &cancelled).await,
-        OnFailure::Pause => Box::pin(pause::supervise(config, cancelled)).await,
+        OnFailure::Pause => {
+            Box::pin(pause::supervise(config, cancelled)).await;
+            Ok(())
+        }
     }
 }
 
@@ -51,10 +57,12 @@ fn start(
         let cluster = KafkaCluster::new(&config);
         Connector::publish(config, cluster, cancelled).await
     };
-    let work = work.in_current_span();
+    // A debug build would otherwise fill half of the stack with copies of the future.
+    let work = Box::pin(work).in_current_span();
     let event_loop =
         event_loop(is_unix_socket).map_err(|error| ConnectorError::Thread(format!("cannot be set up: {error}")))?;
     std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
         .name("pillion-cdc".to_owned())
         .spawn(move || {
             let outcome = tracing::dispatcher::with_default(&dispatch, || event_loop.block_on(work));
@@ -67,4 +75,20 @@ fn start(
 
 fn event_loop(is_unix_socket: bool) -> std::io::Result<Runtime> {
     Builder::new_current_thread().enable_all().on_thread_park(move || pace::draw_breath(is_unix_socket)).build()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failure_during_shutdown_follows_on_failure() {
+        let cancelled = CancellationToken::new();
+        cancelled.cancel();
+        for (on_failure, succeeds) in [(OnFailure::Pause, true), (OnFailure::Stop, false)] {
+            let valid = ConnectorConfig::new("postgresql://shop@localhost/shop".parse().unwrap(), Vec::new());
+            let config = ConnectorConfig { on_failure, slot: "not a name".to_owned(), ..valid };
+            assert_eq!(run_until_ended(config, cancelled.clone()).await.is_ok(), succeeds);
+        }
+    }
 }

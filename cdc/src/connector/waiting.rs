@@ -6,6 +6,8 @@ use futures_util::FutureExt;
 use rand::Rng;
 use tokio::time::Instant;
 
+use crate::backoff::{Backoff, REASONS_MAX};
+
 /// The first delay; a server that is merely restarting is back within a few of them.
 const DELAY_MIN: Duration = Duration::from_millis(50);
 /// The longest: streaming goes on within about a second of the server's return, and a server under siege hears from
@@ -15,43 +17,37 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// A failure this long after the one before is a new story, and the delays start over.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Reasons that are said of one absence: its attempts fail in two or three ways by turns, and no more is learned after.
-const REASONS_MAX: usize = 8;
-
 /// Attempts at one thing.
 pub(super) struct Waiting {
     what: &'static str,
-    delay: Duration,
-    failed_at: Option<Instant>,
-    /// The reasons that were said since it worked.
-    said: Vec<String>,
+    backoff: Backoff,
+    /// The end of the latest delay.
+    retry_at: Instant,
 }
 
 impl Waiting {
     /// `what` names the peer, for the log.
     pub(super) fn new(what: &'static str) -> Waiting {
-        Waiting { what, delay: DELAY_MIN, failed_at: None, said: Vec::new() }
+        Waiting { what, backoff: Backoff::default(), retry_at: Instant::now() }
     }
 
     /// An attempt failed: says so unless it said just that before, and returns how long to wait.
     pub(super) fn failed(&mut self, reason: String) -> Duration {
         if self.is_news(&reason) {
             tracing::warn!(reason, "waiting for {}", self.what);
-            self.said.push(reason);
         } else {
             tracing::debug!(reason, "still waiting for {}", self.what);
         }
-        let now = Instant::now();
-        if self.failed_at.replace(now).is_some_and(|before| now.duration_since(before) > self.delay + QUIET) {
-            self.delay = DELAY_MIN;
+        if self.retry_at.elapsed() > QUIET {
+            self.backoff.reset_delay();
         }
-        let delay = self.delay;
-        self.delay = (delay * 2).min(DELAY_MAX);
+        let delay = self.backoff.next_delay(DELAY_MIN, DELAY_MAX);
+        self.retry_at = Instant::now() + delay;
         delay.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 
-    fn is_news(&self, reason: &str) -> bool {
-        self.said.len() < REASONS_MAX && !self.said.iter().any(|said| said == reason)
+    fn is_news(&mut self, reason: &str) -> bool {
+        self.backoff.reasons_logged() < REASONS_MAX && self.backoff.should_log(reason)
     }
 
     /// Waits for what the peer has to do, and says so if it takes longer than `silence`.
@@ -71,13 +67,14 @@ impl Waiting {
 
     /// Whether the log knows that it is being waited for.
     pub(super) fn has_said(&self) -> bool {
-        !self.said.is_empty()
+        self.backoff.reasons_logged() > 0
     }
 
     /// It works again. The delays start over only when it stays so: a peer that comes and goes is no reason to
     /// hurry.
     pub(super) fn recovered(&mut self) {
-        if !std::mem::take(&mut self.said).is_empty() {
+        if self.has_said() {
+            self.backoff.reset_reasons();
             tracing::info!("{} is available again", self.what);
         }
     }

@@ -1,11 +1,13 @@
 //! What Postgres' refusals mean and what to do about them: the same words for both connections.
 
+const POOLER: &str = "; the address belongs to a connection pooler. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler";
+
 /// What to do about a refusal in these words of the server's, to be put behind them; empty where they say it all.
 ///
 /// SQLSTATEs are too coarse here: 28000 alone stands for half of these. A server that speaks another language
 /// (`lc_messages`) gets its words without the hint.
 pub(crate) fn hint(reason: &str) -> &'static str {
-    let hints: [(&[&str], &str); 12] = [
+    let hints: [(&[&str], &str); 14] = [
         (
             &["no pg_hba.conf entry for replication connection"],
             "; the server received a physical replication request, which means that a pooler or proxy is in between. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
@@ -30,10 +32,10 @@ pub(crate) fn hint(reason: &str) -> &'static str {
             &["unsupported startup parameter"],
             "; a connection pooler (PgBouncer) does not forward replication connections. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
         ),
-        (
-            &["replication connections are not supported"],
-            "; the address belongs to a connection pooler. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
-        ),
+        (&["replication connections are not supported"], POOLER),
+        (&["RDS Proxy", "replication"], POOLER),
+        // A pooler that drops the startup parameter `replication` opens an ordinary session.
+        (&["syntax error", "IDENTIFY_SYSTEM"], POOLER),
         (
             &["password authentication failed"],
             "; check the user and password in postgres.url, PGPASSWORD or the password file",
@@ -52,9 +54,24 @@ pub(crate) fn hint(reason: &str) -> &'static str {
         ),
         (
             &["can no longer", "replication slot"],
-            "; the slot is invalidated. Drop it, run `pillion outbox init`, and publish the missing events with `pillion outbox republish`",
+            "; the slot is invalidated. Run `pillion recover`. With delivery=at-least-once, drop the slot, run `pillion outbox init`, and publish the missing events with `pillion outbox republish`",
         ),
     ];
     let fits = |words: &[&str]| words.iter().all(|word| reason.contains(word));
     hints.iter().find(|(words, _)| fits(words)).map_or("", |(_, hint)| hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{POOLER, hint};
+
+    #[test]
+    fn a_pooler_is_recognized_by_its_refusal() {
+        assert_eq!(
+            hint("Feature not supported: RDS Proxy currently doesn't support streaming replication mode."),
+            POOLER
+        );
+        assert_eq!(hint("syntax error at or near \"IDENTIFY_SYSTEM\" (SQLSTATE 42601)"), POOLER);
+        assert_eq!(hint("syntax error at or near \"outbox\""), "");
+    }
 }

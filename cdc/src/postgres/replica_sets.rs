@@ -5,7 +5,6 @@
 
 use std::time::{Duration, Instant};
 
-use pillion_trace_context::causes;
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio_postgres::SimpleQueryRow;
@@ -21,7 +20,7 @@ use super::url::PostgresUrl;
 pub(crate) const REPLICA_SET_TABLE: &str = "pillion_replica_sets";
 
 /// Members may run this concurrently. Default privileges are revoked, because the document contains a secret.
-const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
+pub(crate) const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
     IF to_regclass('public.pillion_replica_sets') IS NOT NULL THEN RETURN; END IF;
     SET LOCAL lock_timeout = '2s';
     CREATE TABLE public.pillion_replica_sets (name text PRIMARY KEY, version int8 NOT NULL, system_id int8 NOT NULL,
@@ -335,14 +334,9 @@ impl ReplicaSetTable {
     }
 
     fn explain(&self, error: &ControlError) -> ReplicaSetTableError {
-        let refusal = if let ControlError::Query(error) = error { error.as_db_error() } else { None };
-        // Only the message is used, because an error's detail may quote the row.
-        ReplicaSetTableError(match refusal {
-            Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => {
-                format!("{}. {PRIVILEGES}", refusal.message())
-            }
-            Some(refusal) => refusal.message().to_owned(),
-            None => causes::text(error).replace("postgres.url", "cluster.postgres"),
+        ReplicaSetTableError(match error.sql_state() {
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => format!("{}. {PRIVILEGES}", error.safe_message()),
+            _ => error.safe_message().replace("postgres.url", "cluster.postgres"),
         })
     }
 }
@@ -353,5 +347,5 @@ fn history(row: &SimpleQueryRow, column: usize) -> Option<ServerHistory> {
 }
 
 fn has_state<T>(outcome: &Result<T, ControlError>, state: &SqlState) -> bool {
-    matches!(outcome, Err(ControlError::Query(error)) if error.code() == Some(state))
+    matches!(outcome, Err(error) if error.sql_state() == Some(state))
 }

@@ -22,6 +22,10 @@ impl Client {
         Client(client)
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
+
     pub(crate) async fn query(&self, query: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, Error> {
         self.0.query_typed(query, &typed(parameters)).await
     }

@@ -245,7 +245,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
     ];
     let missing: Vec<&str> = operations.iter().filter(|(_, is_covered)| !is_covered).map(|(name, _)| *name).collect();
     let message = format!(
-        "publication {name} does not publish {}. If it is an outbox's, set publication.name to another name. Otherwise list them in skipped.operations, or give each of its tables a replica identity and run `ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')`. The tables are then resynchronized",
+        "publication {name} does not publish {}. If it is an outbox's, set publication.name to another name. Otherwise list them in skipped.operations, or give each of its tables a replica identity and run `ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')`. Then run `pillion cdc resync`",
         missing.join(", "),
         identifier(name)
     );
@@ -298,7 +298,7 @@ fn columns(config: &ConnectorConfig, tables: &TableSet) -> Vec<(u32, String)> {
     problems
 }
 
-const RECOVERY: &str = "run `pillion cdc init --apply` and start once with --adopt-slot, which resynchronizes the tables or reports them as stale";
+const RECOVERY: &str = "run `pillion recover`, which resynchronizes the tables or reports them as stale (with delivery=at-least-once, run `pillion cdc init --apply` and start once with --adopt-slot)";
 
 /// Checks the slot. An outbox recovers by republishing, and captured tables by a snapshot.
 pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFailure, Problem)>, ControlError> {

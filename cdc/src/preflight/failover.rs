@@ -1,6 +1,7 @@
 //! The connector beside standbys: whether its slot survives a failover, and whether it could be a synchronous standby.
 
 use super::slot;
+use crate::config::ConnectorConfig;
 use crate::postgres::{Client, ControlError};
 
 /// How `synchronous_standby_names` matches the connector's replication connection.
@@ -37,14 +38,25 @@ pub(crate) async fn synchronous_standby(client: &Client, slot: &str) -> Result<O
     })
 }
 
-/// What a failover would cost, if this server is a primary with standbys.
-pub(crate) async fn warnings(client: &Client, slot: &str, has_tables: bool) -> Result<Vec<String>, ControlError> {
-    let (init, repair) = match has_tables {
-        true => ("pillion cdc init --apply", "pillion cdc resync"),
-        false => ("pillion outbox init --apply", "pillion outbox audit --repair"),
+/// The risks of a failover, if this server is a primary with standbys, and those of a restart under Patroni.
+pub(crate) async fn warnings(client: &Client, config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
+    let slot = &config.slot;
+    let (init, otherwise) = match config.capture.is_enabled() {
+        true => (
+            "pillion cdc init --apply",
+            "after a failover run `pillion cdc init --apply`, start once with --adopt-slot, and run `pillion cdc resync`",
+        ),
+        false => ("pillion outbox init --apply", "set on.gap=recover, or run `pillion recover` after a failover"),
     };
     let mut warnings: Vec<String> =
         synchronous_standby(client, slot).await?.map(|found| found.warning().to_owned()).into_iter().collect();
+    let lacks_failover = slot::read(client, slot).await?.is_some_and(|state| !state.is_failover);
+    let patroni = "select from pg_stat_activity where application_name like 'Patroni%'";
+    if lacks_failover && !config.kafka.recovers && !client.query(patroni, &[]).await?.is_empty() {
+        warnings.push(format!(
+            "Patroni manages this server, and drops unknown slots after a restart. Check that `slots` or `ignore_slots` in its dynamic configuration covers slot {slot}"
+        ));
+    }
     // A walsender without a database is a physical one. Every role may read these columns.
     let query = "select not pg_is_in_recovery() and (current_setting('synchronous_standby_names') <> ''
             or exists (select from pg_replication_slots where slot_type = 'physical')
@@ -55,12 +67,15 @@ pub(crate) async fn warnings(client: &Client, slot: &str, has_tables: bool) -> R
         return Ok(warnings);
     }
     let Some(synchronized) = row.try_get::<_, Option<String>>(1)? else {
+        if config.kafka.recovers {
+            return Ok(warnings);
+        }
         warnings.push(format!(
-            "the server has standbys, and before PostgreSQL 17 slot {slot} does not survive a failover. Let Patroni (permanent slots) or pg_failover_slots copy it. Otherwise, after a failover run `{init}`, start once with --adopt-slot, and run `{repair}`"
+            "the server has standbys, and before PostgreSQL 17 slot {slot} does not survive a failover. Let Patroni (permanent slots) or pg_failover_slots copy it. Otherwise, {otherwise}"
         ));
         return Ok(warnings);
     };
-    if slot::read(client, slot).await?.is_some_and(|state| !state.is_failover) {
+    if lacks_failover {
         warnings.push(format!(
             "slot {slot} is not a failover slot, so it is lost in a failover. Stop the connector and run `{init}`, which makes it one"
         ));

@@ -29,7 +29,7 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist. Run `pillion outbox init`, or correct publication.name. Rows committed without the publication may be missing from the stream; publish them with `pillion outbox republish`"
+        "publication {name} does not exist. Run `pillion outbox init` or `pillion setup`, or correct publication.name. Rows committed without the publication may be missing from the stream; publish them with `pillion outbox republish`"
     )]
     NoPublication {
         /// Its name.
@@ -118,7 +118,7 @@ pub enum CheckFailure {
     },
     /// There is no such slot.
     #[error(
-        "replication slot {name} does not exist. Run `pillion outbox init`. Rows committed before the slot is created are not published"
+        "replication slot {name} does not exist. If the connector has run before, run `pillion recover`. Otherwise run `pillion outbox init`; rows committed before that are not published"
     )]
     NoSlot {
         /// Its name.
@@ -138,7 +138,7 @@ pub enum CheckFailure {
     },
     /// Postgres gave the slot up.
     #[error(
-        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({quoted})`, and its backup copies, which `pillion doctor` lists. Then run `pillion outbox init`, publish the missing events with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
+        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are no longer in the stream. Run `pillion recover`. With delivery=at-least-once, drop the slot with `SELECT pg_drop_replication_slot({quoted})`, and its backup copies, which `pillion doctor` lists. Then run `pillion outbox init`, publish the missing events with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
         quoted = literal(name)
     )]
     SlotInvalidated {
@@ -224,6 +224,10 @@ pub enum CheckFailure {
 }
 
 impl CheckFailure {
+    pub(crate) fn is_lost_slot(&self) -> bool {
+        matches!(self, CheckFailure::NoSlot { .. } | CheckFailure::SlotInvalidated { .. })
+    }
+
     /// Which check it fails.
     pub fn check(&self) -> Check {
         match self {

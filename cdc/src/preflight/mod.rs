@@ -9,6 +9,7 @@ pub(crate) mod failover;
 mod failure;
 mod identity;
 mod publication;
+pub(crate) mod schemas;
 pub(crate) mod server;
 pub(crate) mod slot;
 
@@ -42,6 +43,7 @@ pub(crate) async fn replicated(
 ) -> Result<Vec<CheckFailure>, ControlError> {
     let mut failures = published(catalog, &config.source());
     failures.extend(columns::check(catalog, config));
+    failures.extend(schemas::differences(client, config, catalog).await?);
     slot::check(client, &config.slot, &mut failures).await?;
     let has_no_slot = failures.iter().any(|failure| matches!(failure, CheckFailure::NoSlot { .. }));
     if config.source_options.snapshot == SnapshotMode::Initial && has_no_slot {

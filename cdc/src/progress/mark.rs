@@ -24,10 +24,26 @@ pub(crate) struct Mark {
     /// Whether no table has an earlier row, or a snapshot publishes those too.
     #[serde(rename = "has_snapshot", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) covers_all: bool,
+    /// Whether a table has joined since, whose earlier rows are not covered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_joined: bool,
     /// A hash of the settings that select the rows.
     pub(crate) scope: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) letters: Option<SentLetters>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) earlier: Option<EarlierRows>,
+}
+
+/// The rows that preceded a mark when pruning first counted them. An update hides that a row is one of them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlierRows {
+    pub(crate) count: i64,
+    /// The time of the latest, in milliseconds since 1970.
+    pub(crate) until_ms: i64,
+    /// The number of updates in the tables' statistics.
+    #[serde(default)]
+    pub(crate) updates: i64,
 }
 
 /// The dead letters that were sent under a mark. If their topic has fewer, a row without a letter may be unpublished.
@@ -36,6 +52,12 @@ pub(crate) struct SentLetters {
     pub(crate) count: u64,
     pub(crate) first: LetterPosition,
     pub(crate) last: LetterPosition,
+    /// A time by which the last had been sent.
+    #[serde(default = "now_ms")]
+    pub(crate) last_ms: i64,
+    /// The same for the lost letters that `count` no longer includes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_ms: Option<i64>,
 }
 
 /// The mark of a running connector. Clones share it.
@@ -68,15 +90,36 @@ impl SharedMark {
         let Some(Mark { letters, .. }) = &mut *mark else { return };
         match letters {
             Some(sent) if position <= sent.last => {}
-            Some(sent) => (sent.count, sent.last) = (sent.count + 1, position),
-            None => *letters = Some(SentLetters { count: 1, first: position, last: position }),
+            Some(sent) => (sent.count, sent.last, sent.last_ms) = (sent.count + 1, position, now_ms()),
+            None => {
+                *letters =
+                    Some(SentLetters { count: 1, first: position, last: position, last_ms: now_ms(), lost_ms: None })
+            }
         }
     }
 
-    /// Notes that no row precedes transaction `since`, unless the mark has restarted meanwhile.
-    pub(crate) fn cover_all(&self, since: i64) {
+    /// Changes the mark that began at transaction `since`, unless it has restarted meanwhile.
+    pub(crate) fn update(&self, since: i64, change: impl FnOnce(&mut Mark)) {
         if let Some(mark) = self.0.lock().as_mut().filter(|mark| mark.since == since) {
-            mark.covers_all = true;
+            change(mark);
+        }
+    }
+
+    pub(crate) fn note_joined(&self) {
+        self.0.lock().iter_mut().for_each(|mark| mark.has_joined = true);
+    }
+
+    /// Continues at transaction `since` on a server where the earlier transaction ids and positions mean nothing.
+    pub(crate) fn rebase(&self, since: i64) {
+        if let Some(mark) = &mut *self.0.lock() {
+            *mark = Mark {
+                since,
+                covers_all: mark.covers_all && !mark.has_joined,
+                has_joined: false,
+                letters: None,
+                earlier: None,
+                ..*mark
+            };
         }
     }
 
@@ -84,9 +127,11 @@ impl SharedMark {
     pub(crate) fn restart(&self, since: i64, lost_letters: u64) {
         let mut mark = self.0.lock();
         let Some(mark) = &mut *mark else { return };
-        (mark.since, mark.covers_all) = (since, false);
-        if let Some(sent) = &mut mark.letters {
-            sent.count = sent.count.saturating_sub(lost_letters);
+        (mark.since, mark.covers_all, mark.earlier) = (since, false, None);
+        if let Some(sent) = &mut mark.letters
+            && lost_letters > 0
+        {
+            (sent.count, sent.lost_ms) = (sent.count.saturating_sub(lost_letters), Some(sent.last_ms));
         }
     }
 }
@@ -96,4 +141,8 @@ pub(crate) fn letter_position<'a>(header: impl Fn(&str) -> Option<&'a [u8]>) -> 
     let text = |name| str::from_utf8(header(name)?).ok();
     let lsn: crate::postgres::Lsn = text("pillion.dead-letter.lsn")?.parse().ok()?;
     Some((lsn.as_u64(), text("pillion.dead-letter.ordinal")?.parse().ok()?))
+}
+
+fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }

@@ -7,11 +7,17 @@
 //!
 //! Invariant: a slot is never confirmed beyond a committed progress record.
 
+pub(crate) mod anchor;
+pub(crate) mod claim;
 pub(crate) mod delta;
+pub(crate) mod gap;
+pub(crate) mod keys;
 pub(crate) mod mark;
 mod overlap;
+pub(crate) mod owner;
 mod reading;
 mod record;
+pub(crate) mod recreated_slot;
 mod start;
 
 #[cfg(test)]
@@ -28,9 +34,11 @@ pub(crate) use record::encode;
 pub use start::StartError;
 pub(crate) use start::{Choices, RESTORE_GUIDE, check, repair_advice};
 
-const TOPIC_PREFIX: &str = "__pillion-progress-";
+pub(crate) const TOPIC_PREFIX: &str = "__pillion-progress-";
 /// Starts [`Progress::snapshot`] in the progress of a table connector.
 const TABLES_PREFIX: &str = "tables:";
+/// [`Progress::snapshot`] while a recovery is unfinished.
+pub(crate) const RECOVERING: &str = "recovering";
 /// A PostgreSQL system id has 19 digits, and an OID at most 10.
 const SYSTEM_ID_DIGITS_MIN: usize = 15;
 
@@ -113,6 +121,15 @@ impl Progress {
             last_event_id: None,
             snapshot: None,
         }
+    }
+
+    /// The progress while a gap is being filled. Every slot is ahead of it, so no release streams from it unasked.
+    pub(crate) fn recovering(server: &ServerIdentity) -> Progress {
+        Progress { ordinal: 1, snapshot: Some(RECOVERING.to_owned()), ..Progress::up_to(server, Lsn::new(1)) }
+    }
+
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.snapshot.as_deref() == Some(RECOVERING)
     }
 
     /// The state of the tables' snapshots, if a table connector wrote this progress. It is empty until there is one.

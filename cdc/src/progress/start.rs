@@ -9,6 +9,7 @@ use super::{Progress, SourceName};
 use crate::postgres::{Lsn, ServerIdentity};
 
 pub(crate) const RESTORE_GUIDE: &str = "docs/backups.md#restore-an-older-backup";
+const RECOVER: &str = "Run `pillion recover`, which shows its plan and asks";
 const REPAIR_OUTBOX: &str = "publish the missing rows with `pillion outbox audit --repair` before the table is pruned (if it reports them as unverifiable, add --since with a time, or `--since all` for an outbox without a time column)";
 
 /// What the operator has allowed.
@@ -25,7 +26,7 @@ pub(crate) struct Choices {
 pub enum StartError {
     /// Nothing says what was published before the slot's position.
     #[error(
-        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If the broker's data directory is new or empty, or the topic was deleted, see docs/operations.md#recover-a-lost-volume. If it was restored, see {RESTORE_GUIDE}. If Debezium used the slot, see docs/debezium.md#migrate. To publish only the rows committed after {confirmed}, start once with --adopt-slot (adopt.slot=true). With snapshot=initial, drop an unused slot (one that no connector has read), because the slot is created together with the snapshot"
+        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If the broker has lost its data, run `pillion restore`, or without a backup `pillion recover`; see docs/operations.md#recover-a-lost-volume. If Debezium used the slot, see docs/debezium.md#migrate. To publish only the rows committed after {confirmed}, start once with --adopt-slot (adopt.slot=true). With snapshot=initial, drop an unused slot (one that no connector has read), because the slot is created together with the snapshot"
     )]
     NoProgress {
         /// The slot.
@@ -37,7 +38,7 @@ pub enum StartError {
     },
     /// The slot has moved on without us: it was made anew, or advanced.
     #[error(
-        "slot {slot} is at {confirmed}, but rows are published only up to {published}. The broker was probably restored from a backup; otherwise the slot was recreated or advanced. Rows committed between the two positions are not in the stream. Start once with --adopt-slot (adopt.slot=true), then {REPAIR_OUTBOX}. See {RESTORE_GUIDE}"
+        "slot {slot} is at {confirmed}, but rows are published only up to {published}. The broker was probably restored from a backup; otherwise the slot was recreated or advanced. Rows committed between the two positions are not in the stream. {RECOVER}. (A start with --adopt-slot or adopt.slot=true skips them, and `pillion outbox audit --repair` then publishes them out of order.)"
     )]
     SlotAhead {
         /// The slot.
@@ -49,7 +50,7 @@ pub enum StartError {
     },
     /// The slot is gone.
     #[error(
-        "slot {slot} does not exist, and rows are published only up to {published}, so rows committed since then cannot be streamed. Create the slot (pillion outbox init --apply), start once with --adopt-slot (adopt.slot=true), then {REPAIR_OUTBOX}"
+        "slot {slot} does not exist, and rows are published only up to {published}, so rows committed since then cannot be streamed. {RECOVER}"
     )]
     SlotGone {
         /// The slot.
@@ -59,7 +60,7 @@ pub enum StartError {
     },
     /// The server lacks what we published from it.
     #[error(
-        "rows up to {published} are published, but the server's WAL ends at {flushed}. The server was restored from a backup or lost commits in a failover, so some published rows are no longer in the database. Check the effects of their events, then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position {confirmed}. Everything committed after that position is published, possibly for a second time"
+        "rows up to {published} are published, but the server's WAL ends at {flushed}. The server was restored from a backup or lost commits in a failover, so some published rows are no longer in the database. {RECOVER}. (A start with --accept-timeline or accept.timeline=true resumes from the slot's position {confirmed}, and may repeat events.)"
     )]
     ServerBehind {
         /// The progress record's end.
@@ -71,7 +72,7 @@ pub enum StartError {
     },
     /// Another history of the database.
     #[error(
-        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all: a failover lost commits, or a backup was restored. Check the effects of the lost rows' events, then start once with --accept-timeline (accept.timeline=true) to continue from the point where the timelines diverge"
+        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all: a failover lost commits, or a backup was restored. {RECOVER}. (A start with --accept-timeline or accept.timeline=true continues from the point where the timelines diverge.)"
     )]
     Timeline {
         /// The progress record's end.
@@ -83,7 +84,7 @@ pub enum StartError {
     },
     /// Another database altogether.
     #[error(
-        "a slot with this name was published from database system {was}, but the server is system {is}. If this server replaced the other one (an upgrade or a restored dump), the other's unpublished rows cannot be streamed: publish them from the table (pillion outbox republish), then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position {confirmed}. If the two databases are unrelated, start once with --accept-timeline too. A separate slot.name for each database avoids this error"
+        "a slot with this name was published from database system {was}, but the server is system {is}. If this server replaced the other one (an upgrade or a restored dump), run `pillion recover`. If the two databases are unrelated, give each its own slot.name, or start once with --accept-timeline or accept.timeline=true to resume from the slot's position {confirmed}"
     )]
     System {
         /// The progress record's.
@@ -120,7 +121,7 @@ impl StartError {
             _ => return None,
         };
         Some(format!(
-            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then resynchronized, which also deletes the rows that no longer exist. If the status reports a table as stale instead, run `pillion cdc resync`"
+            "{cause}. Run `pillion recover`, or start once with {flag}, to resume from the slot's position. The tables are then resynchronized, which also deletes the rows that no longer exist. If the status reports a table as stale instead, run `pillion cdc resync`"
         ))
     }
 }

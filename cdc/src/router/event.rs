@@ -28,7 +28,7 @@ pub struct OutboxEvent {
     pub key: Option<Bytes>,
     /// The value: the payload as Postgres prints it; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// `baggage` if the row has it without a trace, `id`, then the additional fields in their order.
+    /// `baggage` if the row has it without a trace, the context's other entries, `id`, then the additional fields in their order.
     /// [`record_headers`](Self::record_headers) adds the trace.
     pub headers: Vec<Header>,
     /// The trace the row was written in.
@@ -44,21 +44,15 @@ impl OutboxEvent {
     }
 
     /// All headers in the order in which they are sent: `traceparent`, `tracestate` and `baggage` as far as there are
-    /// any (others where `OTEL_PROPAGATORS` asks for them), then [`headers`](Self::headers).
+    /// any (others where `OTEL_PROPAGATORS` asks for them), then the [`headers`](Self::headers) with other names.
     pub fn record_headers(&self) -> Vec<Header> {
-        let mut headers = Vec::with_capacity(self.headers.len() + 3);
-        self.push_trace(&mut headers);
-        headers.extend(self.headers.iter().cloned());
-        headers
+        self.with_trace(self.headers.clone())
     }
 
     /// [`record_headers`](Self::record_headers) of an event whose headers are not needed any more.
     pub fn take_record_headers(&mut self) -> Vec<Header> {
-        let mut headers = std::mem::take(&mut self.headers);
-        let own = headers.len();
-        self.push_trace(&mut headers);
-        headers.rotate_left(own);
-        headers
+        let headers = std::mem::take(&mut self.headers);
+        self.with_trace(headers)
     }
 
     /// Bytes this event keeps in memory, to within a constant per part.
@@ -68,12 +62,17 @@ impl OutboxEvent {
         256 + self.topic.len() + length(&self.key) + length(&self.value) + headers
     }
 
-    fn push_trace(&self, headers: &mut Vec<Header>) {
-        let Some(trace) = &self.trace else { return };
+    fn with_trace(&self, mut headers: Vec<Header>) -> Vec<Header> {
+        let Some(trace) = &self.trace else { return headers };
+        let mut added = 0;
         Propagators::in_force().inject(trace, |name, value| {
             let known = TRACE_NAMES.iter().find(|known| &***known == name);
             let key = known.map_or_else(|| name.into(), Arc::clone);
-            headers.push(Header { key, value: Some(Bytes::copy_from_slice(value)) });
+            // Some instrumentation starts a new trace if a header is repeated.
+            headers.retain(|header| *header.key != *name);
+            headers.insert(added, Header { key, value: Some(Bytes::copy_from_slice(value)) });
+            added += 1;
         });
+        headers
     }
 }

@@ -14,6 +14,7 @@
 //! the schema and a second one writes. Invariant: schema and output together stay within the caller's limit.
 
 mod budget;
+mod schema;
 mod shape;
 mod writer;
 
@@ -22,7 +23,7 @@ mod tests;
 
 use super::error::RouteError;
 use super::json;
-use super::options::JsonNull;
+use super::options::{JsonNull, RouterOptions};
 use budget::Budget;
 
 /// Appends the expanded `text` to `output`. What Debezium leaves a string is appended as a JSON string: text that does
@@ -54,4 +55,17 @@ pub(super) fn push(output: &mut String, text: &str, nulls: JsonNull, bytes_max: 
     }
     json::push_string(output, text);
     Ok(())
+}
+
+/// The schema of what [`push`] has written for `text`; `None` if that is a string.
+pub(super) fn schema(text: &str, options: &RouterOptions, bytes_max: usize) -> Result<Option<String>, RouteError> {
+    let (budget, mut output) = (Budget::new(bytes_max), String::new());
+    if text.starts_with(['{', '['])
+        && let Ok(Some(shape)) = shape::infer(text, options.json_null, &budget)
+    {
+        schema::write(&mut output, &shape, &options.event_payload, budget.left())
+            .map_err(|_| RouteError::Json { reason: format!("its schema needs more than {bytes_max} bytes") })?;
+        return Ok(Some(output));
+    }
+    Ok(None)
 }

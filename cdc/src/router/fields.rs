@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::context::column_names;
 use super::error::RouteError;
 use super::layout::{Position, TableLayout};
 use super::options::RouterOptions;
@@ -24,6 +25,8 @@ pub(super) struct PlacedValue<'r> {
 
 /// One row's values by what they mean; `None` is NULL.
 pub(super) struct Fields<'r> {
+    /// `None` for an emitted message.
+    pub(super) row: Option<(&'r TableLayout, &'r [Cell])>,
     pub(super) id: Option<Value<'r>>,
     pub(super) key: Option<Value<'r>>,
     pub(super) payload: Option<Value<'r>>,
@@ -44,12 +47,13 @@ impl<'r> Fields<'r> {
             Ok(PlacedValue { target: placed.target, name: &placed.name, value })
         });
         Ok(Fields {
+            row: Some((layout, row)),
             id: value(layout.id)?,
-            key: value(layout.key)?,
+            key: layout.key.map_or(Ok(None), value)?,
             payload: value(layout.payload)?,
             route_by: value(layout.route_by)?,
             timestamp: layout.timestamp.map_or(Ok(None), value)?,
-            span_context: layout.span_context.map_or(Ok(None), value)?,
+            span_context: layout.span_context.iter().find_map(|position| value(*position).transpose()).transpose()?,
             additional: additional.collect::<Result<_, RouteError>>()?,
         })
     }
@@ -77,12 +81,13 @@ impl<'r> Fields<'r> {
             });
         }
         Ok(Fields {
+            row: None,
             id: value(&options.event_id),
             key: value(&options.event_key),
             payload: value(&options.event_payload),
             route_by: value(&options.route_by),
             timestamp: options.event_timestamp.as_deref().and_then(value),
-            span_context: value(&options.span_context),
+            span_context: column_names(&options.span_context).find_map(value),
             additional,
         })
     }

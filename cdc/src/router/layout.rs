@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::options::RouterOptions;
-use super::placement::{NamedPlacement, Target};
+use super::Router;
+use super::context::column_names;
+use super::placement::Target;
 use super::value::ValueKind;
 use crate::postgres::pgoutput::{Cell, Relation};
 
@@ -17,12 +18,15 @@ pub struct TableLayout {
     pub(super) table: String,
     /// Its columns' names, in the order of a row's values.
     pub(super) columns: Vec<String>,
+    /// The Kafka Connect schema of each column, if a converter writes schemas.
+    pub(crate) schemas: Vec<String>,
+    pub(super) schema_version: Option<Position>,
     pub(super) id: Position,
-    pub(super) key: Position,
+    pub(super) key: Option<Position>,
     pub(super) payload: Position,
     pub(super) route_by: Position,
     pub(super) timestamp: Option<Position>,
-    pub(super) span_context: Option<Position>,
+    pub(super) span_context: Vec<Position>,
     pub(super) additional: Vec<PlacedColumn>,
 }
 
@@ -57,8 +61,7 @@ pub struct LayoutError {
 
 impl TableLayout {
     pub(super) fn new(
-        options: &RouterOptions,
-        placements: &[NamedPlacement],
+        Router { options, placements, format, .. }: &Router,
         relation: &Relation,
     ) -> Result<TableLayout, LayoutError> {
         let table = format!("{}.{}", relation.schema, relation.name);
@@ -71,7 +74,10 @@ impl TableLayout {
             find(column).ok_or_else(|| LayoutError { table: table.clone(), column: column.to_owned(), option })
         };
         let id = need(&options.event_id, "table.field.event.id")?;
-        let key = need(&options.event_key, "table.field.event.key")?;
+        let key = match need(&options.event_key, "table.field.event.key") {
+            Err(_) if format.is_key_optional || options.event_key.is_empty() => None,
+            key => Some(key?),
+        };
         let payload = need(&options.event_payload, "table.field.event.payload")?;
         let route_by = need(&options.route_by, "route.by.field")?;
         if let Some(column) = &options.schema_version {
@@ -88,12 +94,15 @@ impl TableLayout {
                     let name = Arc::clone(&placement.name);
                     additional.push(PlacedColumn { position, target: placement.target, name });
                 }
+                Err(_) if options.additional.is_none() && format.is_type_optional => {}
                 Err(error) if options.additional_error_on_missing => return Err(error),
                 Err(_) => {}
             }
         }
         Ok(TableLayout {
             columns: relation.columns.iter().map(|column| column.name.clone()).collect(),
+            schemas: Vec::new(),
+            schema_version: options.schema_version.as_deref().and_then(find),
             id,
             key,
             payload,
@@ -102,7 +111,7 @@ impl TableLayout {
                 Some(column) => Some(need(column, "table.field.event.timestamp")?),
                 None => None,
             },
-            span_context: find(&options.span_context),
+            span_context: column_names(&options.span_context).filter_map(find).collect(),
             additional,
             table,
         })
@@ -114,6 +123,10 @@ impl TableLayout {
             Some(Cell::Text(id)) => Some(id.clone()),
             _ => None,
         }
+    }
+
+    pub(crate) fn has_key(&self) -> bool {
+        self.key.is_some()
     }
 
     /// `row` with nulls for the columns after its last.

@@ -14,6 +14,8 @@
 //!
 //! Invariant: the same row gives the same event, whatever was routed before it.
 
+pub(crate) mod context;
+mod converter;
 mod dead_letter;
 mod error;
 mod event;
@@ -31,6 +33,7 @@ pub(crate) mod value;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use converter::{Converter, RecordFormat};
 pub(crate) use dead_letter::ChangePoison;
 pub use dead_letter::{DEAD_LETTER_VALUE_BYTES_MAX, Poison, PoisonContent};
 pub use error::RouteError;
@@ -45,8 +48,10 @@ pub use topic::{TopicRouteError, matches_whole};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::TraceContext;
 
 use crate::postgres::pgoutput::{Cell, Relation};
+use context::{Context, ContextError, column_names};
 use dead_letter::Readable;
 use fields::{Fields, Members};
 use placement::NamedPlacement;
@@ -59,6 +64,7 @@ const EXPANSION_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Router {
     options: RouterOptions,
+    pub(crate) format: RecordFormat,
     topic: TopicRoute,
     placements: Vec<NamedPlacement>,
     /// `id`, the header every record has.
@@ -75,7 +81,14 @@ impl Router {
     pub fn new(options: RouterOptions) -> Result<Router, TopicRouteError> {
         let topic = TopicRoute::new(&options.topic_regex, &options.topic_replacement)?;
         let placements = options.placements().iter().map(Placement::named).collect();
-        Ok(Router { options, topic, placements, id_header: "id".into(), expansion_bytes_max: EXPANSION_BYTES_DEFAULT })
+        Ok(Router {
+            options,
+            format: RecordFormat::default(),
+            topic,
+            placements,
+            id_header: "id".into(),
+            expansion_bytes_max: EXPANSION_BYTES_DEFAULT,
+        })
     }
 
     /// Raises the memory limit of `table.expand.json.payload` from 16 MiB to `max.row.bytes`, if that is larger.
@@ -94,7 +107,7 @@ impl Router {
     /// # Errors
     /// [`LayoutError`] names the column that is missing and the option that asks for it.
     pub fn layout(&self, relation: &Relation) -> Result<TableLayout, LayoutError> {
-        TableLayout::new(&self.options, &self.placements, relation)
+        TableLayout::new(self, relation)
     }
 
     /// Routes one row of a table. `commit_time_ms` is milliseconds since the Unix epoch.
@@ -102,7 +115,18 @@ impl Router {
     /// # Errors
     /// [`RouteError`] says what this row has that no record can be made of.
     pub fn route(&self, layout: &TableLayout, row: &[Cell], commit_time_ms: i64) -> Result<OutboxEvent, RouteError> {
-        self.record(Fields::of_row(layout, row)?, commit_time_ms)
+        self.route_reporting(layout, row, commit_time_ms, drop)
+    }
+
+    /// [`route`](Self::route), which also reports a context that cannot be read.
+    pub(crate) fn route_reporting(
+        &self,
+        layout: &TableLayout,
+        row: &[Cell],
+        commit_time_ms: i64,
+        report: impl FnOnce(ContextError),
+    ) -> Result<OutboxEvent, RouteError> {
+        self.record(Fields::of_row(layout, row)?, commit_time_ms, report)
     }
 
     /// Routes the content of `pg_logical_emit_message(true, 'outbox', …)`: a JSON object whose members are the
@@ -112,8 +136,18 @@ impl Router {
     /// # Errors
     /// As [`route`](Self::route), and when the content is not such an object.
     pub fn route_emitted(&self, content: &Bytes, commit_time_ms: i64) -> Result<OutboxEvent, RouteError> {
+        self.route_emitted_reporting(content, commit_time_ms, drop)
+    }
+
+    /// [`route_emitted`](Self::route_emitted), which also reports a context that cannot be read.
+    pub(crate) fn route_emitted_reporting(
+        &self,
+        content: &Bytes,
+        commit_time_ms: i64,
+        report: impl FnOnce(ContextError),
+    ) -> Result<OutboxEvent, RouteError> {
         let members = Members::parse(content, |name| self.reads(name))?;
-        self.record(Fields::of_message(&self.options, &self.placements, &members)?, commit_time_ms)
+        self.record(Fields::of_message(&self.options, &self.placements, &members)?, commit_time_ms, report)
     }
 
     /// The record that takes a poison row's place on `topic`, with `on.error=dead-letter`. It can always be made, is
@@ -126,22 +160,34 @@ impl Router {
     /// - headers: the row's trace and `id` if they can be read, then `pillion.dead-letter.reason`, `.table`, `.lsn` and
     ///   `.ordinal`.
     pub fn dead_letter(&self, topic: &str, poison: &Poison<'_>) -> OutboxEvent {
-        let readable = match poison.content {
+        dead_letter::build(topic, poison, self.readable(&poison.content))
+    }
+
+    /// The trace of a row that cannot be routed.
+    pub(crate) fn trace_of(&self, content: &PoisonContent<'_>) -> Option<TraceContext> {
+        self.readable(content).trace
+    }
+
+    fn readable(&self, content: &PoisonContent<'_>) -> Readable {
+        match *content {
             PoisonContent::Row { layout, row } => {
                 let value = |position| fields::cell(row, position).ok().flatten();
-                readable(value(layout.id), value(layout.key), layout.span_context.and_then(value))
+                readable(
+                    value(layout.id),
+                    layout.key.and_then(value),
+                    layout.span_context.iter().copied().find_map(value),
+                )
             }
             PoisonContent::MessageCut(_) => Readable::default(),
             PoisonContent::Message(content) => match Members::parse(content, |name| self.reads(name)) {
                 Ok(members) => readable(
                     members.get(&self.options.event_id),
                     members.get(&self.options.event_key),
-                    members.get(&self.options.span_context),
+                    column_names(&self.options.span_context).find_map(|name| members.get(name)),
                 ),
                 Err(_) => Readable::default(),
             },
-        };
-        dead_letter::build(topic, poison, readable)
+        }
     }
 
     /// Whether an option names this member of an emitted message.
@@ -149,12 +195,14 @@ impl Router {
         let RouterOptions { event_id, event_key, event_payload, event_timestamp, route_by, span_context, .. } =
             &self.options;
         let placed = self.placements.iter().map(|placement| &placement.column);
-        let fixed = [event_id, event_key, event_payload, route_by, span_context];
+        let fixed = [event_id, event_key, event_payload, route_by];
         fixed.into_iter().chain(event_timestamp).chain(placed).any(|column| column == name)
+            || column_names(span_context).any(|column| column == name)
     }
 }
 
 fn readable(id: Option<Value<'_>>, key: Option<Value<'_>>, context: Option<Value<'_>>) -> Readable {
-    let (trace, baggage) = record::context(context);
+    let context = context.map(|column| Context::of_column(column.text, drop)).unwrap_or_default();
+    let (baggage, trace) = (context.baggage(), context.trace);
     Readable { id: id.and_then(|id| id.header().ok()), key: key.and_then(|key| key.bytes().ok()), trace, baggage }
 }

@@ -1,14 +1,14 @@
 //! Fields → record: what goes where, and what cannot.
 
 use bytes::Bytes;
-use pillion_trace_context::{BAGGAGE, TraceContext, TracingSpanContext};
 
+use super::context::{Context, ContextError};
 use super::error::RouteError;
 use super::event::{Header, OutboxEvent};
 use super::fields::{Fields, PlacedValue};
 use super::placement::Target;
 use super::value::{Value, ValueKind};
-use super::{Router, expand, json, timestamp};
+use super::{Router, converter, expand, json, timestamp};
 
 /// An envelope up to its payload.
 const ENVELOPE_START: &str = r#"{"payload":"#;
@@ -19,18 +19,28 @@ impl Router {
     pub fn has_unexpanded_payload(&self, event: &OutboxEvent) -> bool {
         self.options.expand_json_payload && {
             let start = if self.is_envelope() { ENVELOPE_START.len() } else { 0 };
-            event.value.as_ref().and_then(|value| value.get(start)) == Some(&b'"')
+            let value = event.value.as_deref().unwrap_or_default();
+            let value = if self.format.value.has_schema() { converter::unwrapped(value) } else { value };
+            value.get(start) == Some(&b'"')
         }
     }
 
-    pub(super) fn record(&self, fields: Fields<'_>, commit_time_ms: i64) -> Result<OutboxEvent, RouteError> {
+    pub(super) fn record(
+        &self,
+        fields: Fields<'_>,
+        commit_time_ms: i64,
+        report: impl FnOnce(ContextError),
+    ) -> Result<OutboxEvent, RouteError> {
         let route_by = fields.route_by.ok_or(RouteError::NoRoute)?;
         let topic = self.topic.topic(route_by.utf8("routing column")?)?;
         let id = fields.id.ok_or(RouteError::NoId)?;
         // With room for `traceparent`.
         let mut headers = Vec::with_capacity(2 + fields.additional.len());
-        let (trace, baggage) = context(fields.span_context);
-        headers.extend(baggage);
+        let Context { trace, headers: entries } =
+            fields.span_context.map(|column| Context::of_column(column.text, report)).unwrap_or_default();
+        let is_placed =
+            |name| fields.additional.iter().any(|placed| placed.target == Target::Header && *placed.name == name);
+        headers.extend(entries.into_iter().filter(|entry| !is_placed(entry.key.clone())));
         headers.push(Header { key: self.id_header.clone(), value: Some(id.header()?) });
         let mut partition = None;
         for placed in &fields.additional {
@@ -46,8 +56,8 @@ impl Router {
         Ok(OutboxEvent {
             topic,
             partition,
-            key: fields.key.map(Value::bytes).transpose()?,
-            value: self.value(fields.payload, &fields.additional)?,
+            key: self.converted_key(&fields)?,
+            value: self.converted_value(&fields)?,
             headers,
             trace,
             timestamp_ms: fields.timestamp.map_or(Ok(commit_time_ms), timestamp_ms)?,
@@ -55,13 +65,17 @@ impl Router {
     }
 
     /// With a column placed in the envelope, also one that this table lacks, the value is one.
-    fn value(&self, payload: Option<Value<'_>>, additional: &[PlacedValue<'_>]) -> Result<Option<Bytes>, RouteError> {
+    pub(super) fn value(
+        &self,
+        payload: Option<Value<'_>>,
+        additional: &[PlacedValue<'_>],
+    ) -> Result<Option<Bytes>, RouteError> {
         let options = &self.options;
         if options.tombstone_on_empty_payload && payload.is_none_or(is_empty) {
             return Ok(None);
         }
         let is_envelope = self.is_envelope();
-        if !is_envelope && !options.expand_json_payload {
+        if !is_envelope && !options.expand_json_payload && !self.format.value.is_json {
             return payload.map(Value::bytes).transpose();
         }
         let mut json = String::new();
@@ -82,7 +96,7 @@ impl Router {
         Ok(Some(json.into()))
     }
 
-    fn is_envelope(&self) -> bool {
+    pub(super) fn is_envelope(&self) -> bool {
         self.placements.iter().any(|placement| placement.target == Target::Envelope)
     }
 
@@ -97,17 +111,7 @@ impl Router {
     }
 }
 
-/// The trace that a column holds or, where it has none, the header for its baggage: W3C Baggage does not depend on a
-/// trace. A column that is not text has neither.
-pub(super) fn context(column: Option<Value<'_>>) -> (Option<TraceContext>, Option<Header>) {
-    let Some(text) = column.as_ref().and_then(|column| column.utf8("trace context").ok()) else { return (None, None) };
-    if let Some(trace) = TracingSpanContext::parse(text) {
-        return (Some(trace), None);
-    }
-    (None, TracingSpanContext::baggage(text).map(|baggage| Header { key: BAGGAGE.into(), value: Some(baggage.into()) }))
-}
-
-fn push_json(value: Option<Value<'_>>, json: &mut String) -> Result<(), RouteError> {
+pub(super) fn push_json(value: Option<Value<'_>>, json: &mut String) -> Result<(), RouteError> {
     match value {
         Some(value) => value.push_json(json),
         None => {

@@ -1,6 +1,7 @@
 //! Rows in, records out, against what Debezium's router was seen to produce.
 
 mod any_input;
+mod contexts;
 mod golden;
 
 use bytes::Bytes;

@@ -92,7 +92,7 @@ impl TopicRoute {
     ///
     /// # Errors
     /// [`RouteError::IllegalTopic`] for a name that Kafka would refuse.
-    pub(super) fn topic(&self, value: &str) -> Result<Arc<str>, RouteError> {
+    pub(crate) fn topic(&self, value: &str) -> Result<Arc<str>, RouteError> {
         let mut remembered = self.remembered.lock();
         if let Some(topic) = remembered.get(value) {
             return Ok(Arc::clone(topic));

@@ -147,6 +147,11 @@ impl Value<'_> {
     }
 }
 
+/// Whether values of this type keep PostgreSQL's text.
+pub(crate) fn is_text(type_id: u32) -> bool {
+    ValueKind::of_type(type_id, -1) == ValueKind::Text
+}
+
 pub(crate) fn bytea(text: &[u8]) -> Option<Bytes> {
     let digits = text.strip_prefix(b"\\x")?;
     if digits.len() % 2 == 1 {

@@ -7,37 +7,28 @@
 //! cancelled in a transaction.
 
 mod plan;
+mod quiet;
 mod release;
 mod report;
 mod scheduler;
 mod unconfigured;
 
 use pillion_trace_context::causes;
+use tokio_postgres::error::SqlState;
 
-use crate::postgres::ControlError;
 use crate::setup::scheduled::ScheduleError;
 
 pub use report::inspect_schedule;
 pub(crate) use report::{Diagnosis, diagnose};
 pub(crate) use scheduler::run;
+pub(crate) use unconfigured::further_tables;
 
-/// The start of each transaction on the table. A queue's statistics are often stale, so the planner is left only the
-/// indexes. The cost that it gives to a disabled sort would turn on JIT compilation. The lock timeout is below the
-/// default `deadlock_timeout`, so that the release gives way to a migration.
-const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL row_security = off;
-    SET LOCAL lock_timeout = '500ms'; SET LOCAL statement_timeout = '15s'; SET LOCAL jit = off;
-    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off;";
-
-/// The text of an error, without PostgreSQL's DETAIL, which can contain a whole row.
+/// The safe message of an error, with a hint if there is one.
 fn reason(error: &ScheduleError) -> String {
-    if let ScheduleError::Postgres(ControlError::Query(query)) = error
-        && let Some(response) = query.as_db_error()
-    {
-        let hint = match response.code().code() {
-            "42804" => Some("Give the column the same type in both tables"),
-            _ => response.hint(),
-        };
-        return [response.message()].into_iter().chain(hint).collect::<Vec<_>>().join(". ");
-    }
-    causes::text(error)
+    let ScheduleError::Postgres(error) = error else { return causes::text(error) };
+    let hint = match error.sql_state() {
+        Some(&SqlState::DATATYPE_MISMATCH) => Some("Give the column the same type in both tables"),
+        _ => error.rejection().and_then(|response| response.hint()),
+    };
+    error.safe_message() + &hint.map(|hint| format!(". {hint}")).unwrap_or_default()
 }

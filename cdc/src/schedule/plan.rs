@@ -2,6 +2,7 @@
 
 use crate::catalog::{Catalog, OutboxTable, Selector};
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::TIMER_PLAN;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, TableName};
 use crate::preflight;
@@ -35,9 +36,7 @@ impl Plan {
         destination: &mut Destination,
     ) -> Result<Plan, ScheduleError> {
         // One snapshot, so that the checksum describes exactly what was checked.
-        client
-            .batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '1s'; SET LOCAL jit = off")
-            .await?;
+        client.batch_execute(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ; {TIMER_PLAN}")).await?;
         let plan =
             async { Plan::read(client, config, table, destination.find(client, config, table).await?).await }.await;
         client.batch_execute("ROLLBACK").await?;

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use super::SETTINGS;
 use super::plan::Plan;
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::TIMERS;
 use crate::postgres::quoting::{array, do_block, identifier, literal};
 use crate::postgres::{Client, ControlError, ask};
 
@@ -36,6 +36,8 @@ pub(super) struct Released {
     pub(super) next_in: Option<Duration>,
     /// The `seq` of the last row that failed.
     pub(super) last_failed: Option<i64>,
+    /// Whether no transaction was writing at the start. A commit reaches the WAL before its rows are visible.
+    pub(super) is_settled: bool,
 }
 
 /// Releases up to `limit` events. Fails, and releases none, if the plan is outdated.
@@ -47,7 +49,7 @@ pub(super) async fn run(
     limit: u32,
 ) -> Result<Released, ControlError> {
     let statements = format!(
-        "{SETTINGS} SET CONSTRAINTS ALL IMMEDIATE; {}
+        "{TIMERS} SET CONSTRAINTS ALL IMMEDIATE; SELECT age(pg_snapshot_xmin(pg_current_snapshot())::xid) = 0; {}
         SELECT current_setting('pillion.released'), current_setting('pillion.has_more'),
           (SELECT extract(epoch FROM greatest(deliver_at - clock_timestamp(), '0')) FROM {}
            WHERE error IS NULL AND deliver_at > now() AND deliver_at < now() + '1 hour' ORDER BY deliver_at LIMIT 1),
@@ -56,8 +58,9 @@ pub(super) async fn run(
         plan.table.quoted()
     );
     let rows = ask(client, &statements).await?;
-    let value = |index: usize| rows.first()?.get(index);
+    let value = |index: usize| rows.get(1)?.get(index);
     Ok(Released {
+        is_settled: rows.first().and_then(|row| row.get(0)) == Some("t"),
         events: value(0).and_then(|text| text.parse().ok()).unwrap_or(0),
         has_more: value(1) == Some("true"),
         next_in: value(2).and_then(|text| Duration::try_from_secs_f64(text.parse().ok()?).ok()),
@@ -67,14 +70,14 @@ pub(super) async fn run(
 
 /// Has PostgreSQL check the types of the columns. Changes nothing.
 pub(super) async fn explain(client: &Client, plan: &Plan) -> Result<(), ControlError> {
-    Ok(client.batch_execute(&format!("{SETTINGS} EXPLAIN {}", move_rows(plan, "'{}'"))).await?)
+    Ok(client.batch_execute(&format!("{TIMERS} EXPLAIN {}", move_rows(plan, "'{}'"))).await?)
 }
 
 /// Returns the deferred rows to their place in the order, because a new partition or column may have fixed them all.
 pub(super) async fn requeue_deferred(client: &Client, plan: &Plan) -> Result<(), ControlError> {
     let table = plan.table.quoted();
     let statements = format!(
-        "{SETTINGS} UPDATE {table} SET error = NULL WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table}
+        "{TIMERS} UPDATE {table} SET error = NULL WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table}
          WHERE error IS NOT NULL AND starts_with(error, '{DEFERRED}') LIMIT 100000 FOR UPDATE SKIP LOCKED))"
     );
     Ok(client.batch_execute(&statements).await?)

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::plan::{Destination, Plan};
 use super::release::{self, DEFERRED};
-use super::{SETTINGS, reason, unconfigured};
+use super::{reason, unconfigured};
 use crate::config::ConnectorConfig;
+use crate::postgres::profile::TIMERS;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, ControlError, TableName, ask};
 use crate::setup::scheduled::ScheduleError;
@@ -31,7 +32,9 @@ pub(crate) enum Diagnosis {
 pub async fn inspect_schedule(config: &ConnectorConfig) -> Result<Option<ScheduleStatus>, ControlError> {
     let control = Control::connect(&config.postgres).await?;
     Ok(match &config.kafka.schedule.table {
-        Some(table) => Some(examine(control.client(), config, table).await.0),
+        Some(table) => {
+            examine_all(control.client(), config, table).await.into_iter().map(|it| it.0).reduce(ScheduleStatus::plus)
+        }
         None => unconfigured::find(control.client(), config).await,
     })
 }
@@ -46,7 +49,23 @@ pub(crate) async fn diagnose(client: &Client, config: &ConnectorConfig) -> Vec<D
             Diagnosis::Warning
         }));
     };
-    let (status, warnings) = examine(client, config, table).await;
+    examine_all(client, config, table).await.into_iter().flat_map(findings).collect()
+}
+
+async fn examine_all(
+    client: &Client,
+    config: &ConnectorConfig,
+    table: &TableName,
+) -> Vec<(ScheduleStatus, Vec<String>)> {
+    let mut all = vec![examine(client, config, table).await];
+    for (table, config) in unconfigured::further_tables(client, config).await.unwrap_or_default() {
+        all.push(examine(client, &config, &table).await);
+    }
+    all
+}
+
+fn findings((status, warnings): (ScheduleStatus, Vec<String>)) -> Vec<Diagnosis> {
+    let table = &status.table;
     let mut found = Vec::from_iter(status.error.clone().map(Diagnosis::Failed));
     found.extend(rejections(&status).map(if deferred(&status).is_some() {
         Diagnosis::Failed
@@ -105,7 +124,7 @@ pub(super) async fn count(
     let (table, id) = (status.table.quoted(), identifier(&config.router.event_id));
     // If the outbox assigns the ids, the table has no such column, and the name refers to `seq` in the outer query.
     let statements = format!(
-        "{SETTINGS}
+        "{TIMERS}
         SELECT CASE WHEN count(*) < {WAITING_COUNTED_MAX} THEN count(*) ELSE greatest(count(*),
                  (SELECT greatest(reltuples::int8, pg_stat_get_live_tuples(oid)) FROM pg_class WHERE oid = {name}::regclass)) END,
             (SELECT count(*) FROM (SELECT FROM {table} WHERE error IS NOT NULL LIMIT {FAILED_COUNTED_MAX}) failed),

@@ -7,10 +7,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::plan::{Destination, Plan};
+use super::quiet::Quiet;
 use super::release::{self, Released, Rows};
 use super::{reason, report, unconfigured};
-use crate::config::ConnectorConfig;
-use crate::postgres::{Client, Control};
+use crate::backoff::Backoff;
+use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::TIMERS;
+use crate::postgres::{Client, Control, TableName};
 use crate::setup::scheduled::ScheduleError;
 use crate::status::ScheduleStatus;
 
@@ -18,29 +21,56 @@ const BATCH_MAX: u32 = 500;
 /// The least time between the starts of two releases without a backlog. Events that are due close together share one.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(8);
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The interval at which the state of a connector that is not publishing is checked.
 const STATE_INTERVAL: Duration = Duration::from_millis(50);
-/// Longer than the statements' timeout, so it ends only a connection that has gone silent.
-const STEP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Runs until it is dropped, which is safe at any time. Without `schedule.table`, it only warns of a forgotten table.
 pub(crate) fn run(config: &ConnectorConfig) -> BoxFuture<'static, Infallible> {
     let Some(table) = config.kafka.schedule.table.clone() else { return Box::pin(unconfigured::watch(config.clone())) };
-    let (config, status, now) = (config.clone(), ScheduleStatus::new(table), Instant::now());
-    config.status.set_schedule(Some(status.clone()));
-    let scheduler = Scheduler {
-        destination: Destination::new(&config),
-        config,
-        status,
-        plan: None,
-        limit: BATCH_MAX,
-        release_at: now,
-        count_at: now,
-        deferred_at: now,
-        deferred_after: 0,
-    };
-    Box::pin(scheduler.run())
+    let first = Scheduler::new(table, config.clone());
+    config.status.set_schedule(vec![first.status.clone()]);
+    Box::pin(run_all(config.clone(), vec![first]))
+}
+
+/// The tables take turns on one connection. The first is `schedule.table`, and the others are found by their comments.
+async fn run_all(config: ConnectorConfig, mut all: Vec<Scheduler>) -> Infallible {
+    let (mut connection, mut search_at, mut searched) = (None, Instant::now(), None);
+    loop {
+        for scheduler in &mut all {
+            if scheduler.due_at() <= Instant::now() {
+                scheduler.take_turn(&mut connection).await;
+            }
+        }
+        config.status.set_schedule(all.iter().map(|it| it.status.clone()).collect());
+        let may_differ = searched.is_none() || searched != all[0].quiet;
+        if Instant::now() >= search_at && may_differ && config.status.not_publishing().is_none() {
+            let search = async {
+                let control = connected(connection.take(), &config).await.ok()?;
+                unconfigured::further_tables(connection.insert(control).client(), &config).await
+            };
+            if let Ok(Some(found)) = timeout(TIMERS.deadline, search).await {
+                searched = all[0].quiet;
+                let mut known = all.split_off(1);
+                all.extend(found.into_iter().map(|(table, own)| {
+                    let is_same =
+                        |it: &mut Scheduler| it.status.table == table && it.config.kafka.schedule == own.kafka.schedule;
+                    let same = known.extract_if(.., is_same).next();
+                    same.unwrap_or_else(|| Scheduler::new(table, own))
+                }));
+            }
+            search_at = Instant::now() + SEARCH_INTERVAL;
+        }
+        sleep_until(all.iter().map(Scheduler::due_at).min().unwrap_or(search_at)).await;
+    }
+}
+
+async fn connected(connection: Option<Control>, config: &ConnectorConfig) -> Result<Control, ScheduleError> {
+    match connection {
+        Some(control) if !control.client().is_closed() => Ok(control),
+        _ => Ok(Control::connect(&config.postgres).await?),
+    }
 }
 
 struct Scheduler {
@@ -48,41 +78,61 @@ struct Scheduler {
     status: ScheduleStatus,
     destination: Destination,
     plan: Option<Plan>,
+    backoff: Backoff,
     /// The size of the next batch. It starts again at 1 after a failure, which may have been a timeout of large rows.
     limit: u32,
     release_at: Instant,
     count_at: Instant,
+    quiet: Option<Quiet>,
+    /// The quiet period in which the table was last counted.
+    counted: Option<Quiet>,
     /// The time of the next retry of deferred rows, and the `seq` after which it continues.
     deferred_at: Instant,
     deferred_after: i64,
 }
 
 impl Scheduler {
-    async fn run(mut self) -> Infallible {
-        let mut connection = None;
-        loop {
-            let silent = |_| Err(ScheduleError::NotReady("PostgreSQL does not respond".to_owned()));
-            if let Err(error) = timeout(STEP_TIMEOUT, self.step(&mut connection)).await.unwrap_or_else(silent) {
-                let reason = reason(&error);
-                // A connector that is not publishing has logged its own reason.
-                if self.status.error.as_ref() != Some(&reason) && self.config.status.not_publishing().is_none() {
-                    tracing::warn!(table = %self.status.table, reason, "scheduled events are not being released");
-                }
-                let retry_at = Instant::now() + RETRY_DELAY;
-                (self.status.error, self.limit) = (Some(reason), 1);
-                (self.release_at, self.count_at) = (retry_at, retry_at);
+    fn new(table: TableName, config: ConnectorConfig) -> Self {
+        let now = Instant::now();
+        Self {
+            destination: Destination::new(&config),
+            config,
+            status: ScheduleStatus::new(table),
+            plan: None,
+            backoff: Backoff::default(),
+            limit: BATCH_MAX,
+            release_at: now,
+            count_at: now,
+            quiet: None,
+            counted: None,
+            deferred_at: now,
+            deferred_after: 0,
+        }
+    }
+
+    fn due_at(&self) -> Instant {
+        self.release_at.min(self.count_at)
+    }
+
+    async fn take_turn(&mut self, connection: &mut Option<Control>) {
+        let silent = |_| Err(ScheduleError::NotReady("PostgreSQL does not respond".to_owned()));
+        if let Err(error) = timeout(TIMERS.deadline, self.step(connection)).await.unwrap_or_else(silent) {
+            let reason = reason(&error);
+            // A connector that is not publishing has logged its own reason.
+            if self.config.status.not_publishing().is_none() && self.backoff.should_log(&reason) {
+                tracing::warn!(table = %self.status.table, reason, "scheduled events are not being released");
             }
-            self.config.status.set_schedule(Some(self.status.clone()));
-            sleep_until(self.release_at.min(self.count_at)).await;
+            let retry_at = Instant::now() + self.backoff.next_delay(RETRY_DELAY, RETRY_DELAY);
+            (self.status.error, self.limit, self.quiet) = (Some(reason), 1, None);
+            (self.release_at, self.count_at) = (retry_at, retry_at);
+        } else {
+            self.backoff = Backoff::default();
         }
     }
 
     /// The connection is kept only after a success: the next one may reach another server.
     async fn step(&mut self, connection: &mut Option<Control>) -> Result<(), ScheduleError> {
-        let control = match connection.take() {
-            Some(control) => control,
-            None => Control::connect(&self.config.postgres).await?,
-        };
+        let control = connected(connection.take(), &self.config).await?;
         let (client, started) = (control.client(), Instant::now());
         let released = if started >= self.release_at { self.release_if_publishing(client).await } else { Ok(()) };
         let counted = if started >= self.count_at { self.count(client).await } else { Ok(()) };
@@ -93,15 +143,27 @@ impl Scheduler {
 
     async fn release_if_publishing(&mut self, client: &Client) -> Result<(), ScheduleError> {
         let (started, poll_interval) = (Instant::now(), self.config.kafka.schedule.poll_interval);
+        let (quiet, position) = (self.quiet.take(), self.config.status.source().received());
         if let Some(reason) = self.config.status.not_publishing() {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
+            return Ok(());
+        }
+        if let Some(quiet) = quiet
+            && quiet.holds(position, started)
+            && self.status.failed == 0
+        {
+            (self.quiet, self.release_at) = (Some(quiet), quiet.until.min(started + poll_interval));
             return Ok(());
         }
         if self.status.failed > 0 && started >= self.deferred_at {
             self.retry_deferred(client).await?;
         }
         let released = self.release(client, Rows::Waiting).await?;
+        if self.config.source_options.mode != SourceMode::Polling {
+            self.quiet = Quiet::after(&released, position, Instant::now());
+        }
         self.config.status.add_released(released.events);
+        self.status.released += released.events;
         (self.status.error, self.limit) = (None, BATCH_MAX.min(self.limit * 2));
         if !released.has_more {
             let delay = released.next_in.map_or(poll_interval, |next_in| next_in.min(poll_interval));
@@ -148,6 +210,10 @@ impl Scheduler {
     }
 
     async fn count(&mut self, client: &Client) -> Result<(), ScheduleError> {
+        if self.quiet.is_some() && std::mem::replace(&mut self.counted, self.quiet) == self.quiet {
+            self.count_at = Instant::now() + COUNT_INTERVAL;
+            return Ok(());
+        }
         let failed_before = self.status.failed;
         let counted = report::count(client, &self.config, &mut self.status).await;
         self.count_at = Instant::now() + COUNT_INTERVAL;

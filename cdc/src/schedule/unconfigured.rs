@@ -1,4 +1,4 @@
-//! Finds a table of scheduled events whose connector lacks `schedule.table`, which only `pillion dev` sets implicitly.
+//! Finds the tables of scheduled events that `schedule.table` does not name. Without that setting, none is released.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -32,18 +32,44 @@ pub(super) async fn watch(config: ConnectorConfig) -> Infallible {
     std::future::pending().await
 }
 
-/// The state of a table that was created for one of the connector's outboxes. Other checks report a failing database.
-pub(super) async fn find(client: &Client, config: &ConnectorConfig) -> Option<ScheduleStatus> {
+/// The connector's settings for each further table that was created for one of its outboxes. It skips the tables that
+/// `pillion dev` has set aside, and possible archives: two tables for one outbox, or any while `schedule.table` is missing.
+pub(crate) async fn further_tables(
+    client: &Client,
+    config: &ConnectorConfig,
+) -> Option<Vec<(TableName, ConnectorConfig)>> {
     let query = "select nspname::text, relname::text, col_description(c.oid, attnum)
         from pg_description join pg_class c on c.oid = objoid join pg_namespace n on n.oid = relnamespace
         join pg_attribute on attrelid = c.oid and attname = 'deliver_at'
-        where objoid >= 16384 and classoid = 'pg_class'::regclass and description = $1 order by 1, 2 limit 1000";
+        where objoid >= 16384 and classoid = 'pg_class'::regclass and description = $1
+            and nspname !~ '^pillion_(aside|replaced)' order by 1, 2 limit 1000";
     let selector = Selector::new(if config.capture.is_enabled() { &[] } else { &config.tables });
-    let (table, outbox) = client.query(query, &[&MARKER]).await.ok()?.iter().find_map(|row| {
+    let rows = client.query(query, &[&MARKER]).await.ok()?;
+    let tables = rows.iter().filter_map(|row| {
         let outbox: TableName = row.try_get::<_, &str>(2).ok()?.strip_prefix(DESTINATION)?.parse().ok()?;
         let table = TableName { schema: row.try_get(0).ok()?, name: row.try_get(1).ok()? };
-        selector.matches(&outbox).then_some((table, outbox))
-    })?;
+        Some((table, outbox))
+    });
+    let (all, schedule) = (Vec::from_iter(tables), &config.kafka.schedule);
+    let is_own = |table: &TableName| schedule.table.as_ref() == Some(table);
+    let has_own = schedule.is_optional || all.iter().any(|(table, _)| is_own(table));
+    let may_be_archive = |outbox: &TableName| {
+        schedule.table.is_some() && (!has_own || all.iter().filter(|(_, other)| other == outbox).count() > 1)
+    };
+    let further =
+        all.iter().filter(|(table, outbox)| selector.matches(outbox) && !is_own(table) && !may_be_archive(outbox));
+    let tables = further.cloned().map(|(table, outbox)| {
+        let mut config = config.clone();
+        (config.kafka.schedule.outbox, config.kafka.schedule.is_optional) = (Some(outbox), true);
+        (table, config)
+    });
+    Some(tables.collect())
+}
+
+/// The state of the first such table. Other checks report a failing database.
+pub(super) async fn find(client: &Client, config: &ConnectorConfig) -> Option<ScheduleStatus> {
+    let (table, own) = further_tables(client, config).await?.into_iter().next()?;
+    let outbox = own.kafka.schedule.outbox?;
     let error = format!(
         "table {table} holds scheduled events for {outbox}, but schedule.table is not set. Set schedule.table={table} for the connector and its commands"
     );

@@ -4,6 +4,7 @@
 use super::{Setup, run_each, slot, statements};
 use crate::catalog::{OutboxTable, Source, TableSet, is_named};
 use crate::config::ConnectorConfig;
+use crate::postgres::profile::ALTER_PUBLICATION;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::captured::{self, Scope};
@@ -112,10 +113,7 @@ pub(crate) async fn create(
 /// Adds one table to the publication of a running connector. It waits only briefly for a lock.
 pub(crate) async fn publish(control: &Control, publication: &str, table: &OutboxTable) -> Result<(), ControlError> {
     let statement = statements::add_only(publication, table.name());
-    Ok(control
-        .client()
-        .batch_execute(&format!("SET LOCAL lock_timeout = '200ms'; {}", super::locked(&statement)))
-        .await?)
+    Ok(control.client().batch_execute(&format!("{ALTER_PUBLICATION} {}", super::locked(&statement))).await?)
 }
 
 /// Sets the database up for a connector with `capture=tables`, by running

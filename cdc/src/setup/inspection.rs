@@ -65,7 +65,9 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     if !setup.is_polled {
         inspector.publication(&catalog, &config.publication).await?;
         let has_slot = slot_state(&control, &config.slot).await?.is_some();
-        inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
+        if has_slot || config.source_options.snapshot == SnapshotMode::Never {
+            inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
+        }
     }
     if let Some(role) = &setup.role {
         inspector.role(role).await?;

@@ -8,6 +8,7 @@ mod capture;
 mod inspection;
 pub(crate) mod partitions;
 pub(crate) mod scheduled;
+pub(crate) mod service;
 mod slot;
 mod statements;
 
@@ -85,9 +86,7 @@ fn statements_before_slot(source: &Source, setup: &Setup, existing: &[OutboxTabl
     if let Some(role) = &setup.role {
         made.push(match setup.is_polled {
             true => statements::create_reader(role),
-            false => {
-                statements::create_role(role, "The connector needs only the replication privilege; it reads no table.")
-            }
+            false => statements::create_role(role, "The connector streams with the replication privilege."),
         });
         made.extend(schemas.iter().map(|schema| statements::grant_schema(schema, role)));
         made.extend(tables.iter().map(|table| statements::grant_table(table, role, setup.partitions.is_some())));
@@ -142,13 +141,18 @@ async fn apply_to(
     catalog: Catalog,
     with_slot: bool,
 ) -> Result<(), ControlError> {
+    if with_slot && catalog.tables.is_empty() {
+        slot::adopt_unused(control, source).await?;
+    }
     let missing = Source { tables: catalog.unmatched, ..source.clone() };
     run_each(control, statements_before_slot(&missing, setup, &catalog.tables)).await?;
     if with_slot {
         slot::create(control, source).await?;
-        if let Some(role) = &setup.role {
-            control.client().batch_execute(&statements::verify_role(role)).await?;
-        }
+    }
+    if let Some(role) = &setup.role
+        && !setup.is_polled
+    {
+        control.client().batch_execute(&statements::verify_role(role)).await?;
     }
     Ok(())
 }

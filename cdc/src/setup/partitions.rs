@@ -77,12 +77,13 @@ pub(super) fn create_table(table: &TableName) -> String {
       type               varchar(255) NOT NULL,  -- sent as the header `type`
       payload            jsonb,                  -- the record value; NULL is a tombstone
       tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
-      created_at         timestamptz  NOT NULL DEFAULT now(),
+      created_at         timestamptz  NOT NULL DEFAULT clock_timestamp(),
       PRIMARY KEY (id, created_at)
     ) PARTITION BY RANGE (created_at);
-    CREATE TABLE {rest} PARTITION OF {table} DEFAULT;
+    CREATE TABLE {rest} PARTITION OF {table} DEFAULT;{trace_default}
   END IF;
 END",
+        trace_default = crate::trace_default::after_creation(table),
         name = literal(&table.quoted()),
         table = table.quoted(),
         rest = default_partition(table).quoted()

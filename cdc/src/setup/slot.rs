@@ -40,6 +40,36 @@ pub(super) async fn create(control: &Control, source: &Source) -> Result<(), Con
     enable_failover(control.url(), &source.slot).await
 }
 
+/// Makes a slot usable that was created ahead of the outbox, such as a permanent slot of Patroni. It cannot decode the
+/// changes that precede the publication, so it must skip them.
+///
+/// Call this only before any outbox table exists. In a database without publications, no other program reads the slot.
+pub(super) async fn adopt_unused(control: &Control, source: &Source) -> Result<(), ControlError> {
+    let query = "select from pg_replication_slots where slot_name = $1 and database = current_database()
+        and plugin = 'pgoutput' and not active and wal_status <> 'lost' and not exists (select from pg_publication)
+        and not exists (select from pg_stat_replication_slots where slot_name = $1 and total_txns > 0)";
+    if control.client().query(query, &[&source.slot]).await?.is_empty() {
+        return Ok(());
+    }
+    // Creating a slot waits for the open transactions, whose changes may also precede the publication.
+    let advance = do_block(&format!(
+        "DECLARE
+          model CONSTANT text := 'pillion_begin_' || pg_backend_pid();
+          begins pg_lsn;
+        BEGIN
+          IF EXISTS (SELECT FROM pg_publication_tables) THEN RETURN; END IF;
+          SELECT lsn INTO begins FROM pg_create_logical_replication_slot(model, 'pgoutput', true);
+          PERFORM pg_drop_replication_slot(model);
+          SELECT end_lsn INTO begins FROM pg_replication_slot_advance({}, begins);
+          EXECUTE format('COMMENT ON PUBLICATION %I IS %L', {}, {} || begins);
+        END",
+        literal(&source.slot),
+        literal(&source.publication),
+        literal(&preflight::creation_note(&source.slot))
+    ));
+    super::run_each(control, vec![statements::create_publication(&source.publication), advance]).await
+}
+
 /// Makes the slot a failover slot, on a primary of PostgreSQL 17 or later and if it is not in use. Only the replication
 /// protocol can do that. A failure is logged, and `pillion doctor` goes on reporting the slot.
 pub(crate) async fn enable_failover(url: &PostgresUrl, slot: &str) -> Result<(), ControlError> {

@@ -31,10 +31,11 @@ pub(super) fn create_table(table: &TableName) -> String {
       type               varchar(255) NOT NULL,  -- sent as the header `type`
       payload            jsonb,                  -- the record value; NULL is a tombstone
       tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
-      created_at         timestamptz  NOT NULL DEFAULT now()  -- used by prune and republish; not part of the event
-    );
+      created_at         timestamptz  NOT NULL DEFAULT clock_timestamp()  -- for pruning and recovery; not part of the event
+    );{trace_default}
   END IF;
 END",
+        trace_default = crate::trace_default::after_creation(table),
         name = literal(&table.quoted()),
         table = table.quoted()
     );
@@ -50,6 +51,18 @@ pub(super) const PATTERN_NOTE: &str = "-- table.include.list has a regular expre
 pub(super) fn create_publication(publication: &str) -> String {
     let comment = "It replicates only inserts, so rows can be deleted at any time, even in the same transaction.";
     publication_of(publication, "insert", "", comment)
+}
+
+/// It covers a table from its first row. Only a superuser may create it, so other roles get an empty one.
+pub(super) fn create_publication_for_all(publication: &str) -> String {
+    let body = format!(
+        "BEGIN
+  CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true);
+EXCEPTION WHEN insufficient_privilege OR duplicate_object THEN NULL;
+END",
+        identifier(publication)
+    );
+    format!("{}\n{}", do_block(&body), create_publication(publication))
 }
 
 pub(super) fn create_capture_publication(publication: &str) -> String {
@@ -174,8 +187,8 @@ pub(super) fn grant_table(table: &TableName, role: &str, is_partitioned: bool) -
     let rest = is_partitioned.then(|| format!(", {}", partitions::default_partition(table).quoted()));
     format!(
         "-- SELECT is for snapshot=initial, `outbox status` and `outbox republish`. DELETE is for `outbox prune`; to drop
--- partitions, run it as the table's owner. Omit the privileges that you do not need.
-GRANT SELECT, DELETE ON {}{} TO {};",
+-- partitions, run it as the table's owner. `dead-letter replay` needs all three. Omit those that you do not need.
+GRANT SELECT, INSERT, DELETE ON {}{} TO {};",
         table.quoted(),
         rest.unwrap_or_default(),
         identifier(role)

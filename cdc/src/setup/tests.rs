@@ -95,12 +95,10 @@ async fn the_role_has_what_the_commands_need_and_no_more() {
     }
     let relay = Control::connect(&server.url().replace("postgres@", "relay@").parse().unwrap()).await.unwrap();
     relay.client().batch_execute("select * from shop.outbox; delete from shop.outbox").await.unwrap();
-    for refused in [
-        "insert into shop.outbox (id, aggregatetype, aggregateid, type) values (gen_random_uuid(), 'a', '1', 't')",
-        "update shop.outbox set type = 't'",
-        "truncate shop.outbox",
-        "create table shop.another ()",
-    ] {
+    let replay =
+        "insert into shop.outbox (id, aggregatetype, aggregateid, type) values (gen_random_uuid(), 'a', '1', 't')";
+    relay.client().batch_execute(replay).await.unwrap();
+    for refused in ["update shop.outbox set type = 't'", "truncate shop.outbox", "create table shop.another ()"] {
         let error = relay.client().batch_execute(refused).await.unwrap_err();
         assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::INSUFFICIENT_PRIVILEGE), "{refused}");
     }

@@ -22,6 +22,7 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
+use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{ControlError, Lsn, PostgresUrl, ServerIdentity};
@@ -217,7 +218,7 @@ impl From<WalsenderError> for ReplicationError {
         match error {
             WalsenderError::Lost(source) => ReplicationError::Lost(source),
             WalsenderError::SlotBusy { reason } => ReplicationError::SlotBusy { reason },
-            WalsenderError::Refused { reason, hint } => ReplicationError::Refused { reason, hint },
+            WalsenderError::Refused { reason, hint, .. } => ReplicationError::Refused { reason, hint },
             WalsenderError::Decode(error) => ReplicationError::Decode(error),
         }
     }
@@ -228,4 +229,22 @@ pub(crate) fn of_control(error: ControlError) -> ReplicationError {
         return ReplicationError::Lost(error.into());
     }
     ReplicationError::Refused { reason: causes::text(&error), hint: "" }
+}
+
+/// The connector of a Debezium file waits for what the service's migrations may still create. Once it has a slot, rows
+/// outside the publication are lost, and waiting would hide that.
+fn of_failures(config: &ConnectorConfig, failures: Vec<CheckFailure>, has_slot: bool) -> ReplicationError {
+    use CheckFailure::{Column, NoPublication, NoSelect, NoTable, NotPublished};
+    let awaited = |failure: &CheckFailure| match failure {
+        NoTable { table } => Some(format!(
+            "table {table} does not exist yet. The connector waits for the service to create it; if it has another name, correct table.include.list"
+        )),
+        Column(_) => Some(failure.to_string()),
+        NoPublication { .. } | NotPublished { .. } | NoSelect { .. } if !has_slot => Some(failure.to_string()),
+        _ => None,
+    };
+    match failures.iter().map(awaited).collect::<Option<Vec<_>>>() {
+        Some(reasons) if config.autocreate().is_some() => ReplicationError::Lost(reasons.join("; ").into()),
+        _ => ReplicationError::NotReady(failures),
+    }
 }

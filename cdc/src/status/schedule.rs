@@ -32,24 +32,37 @@ impl ScheduleStatus {
         let (released, waiting, failed, failures, overdue, error) = Default::default();
         ScheduleStatus { table, released, waiting, failed, failures, overdue, error }
     }
+
+    /// Adds another table's events to this one's.
+    pub(crate) fn plus(mut self, other: ScheduleStatus) -> ScheduleStatus {
+        self.waiting += other.waiting;
+        self.failed += other.failed;
+        self.failures.extend(other.failures);
+        ScheduleStatus { overdue: self.overdue.max(other.overdue), error: self.error.or(other.error), ..self }
+    }
 }
 
 /// The connector's scheduled events, as of about a second ago. `None` without `schedule.table`, and on a replica set's
 /// follower.
 pub fn schedule_status(status: &Status) -> Option<ScheduleStatus> {
-    let schedule = &status.shared.schedule;
-    Some(ScheduleStatus { released: schedule.released.load(Ordering::Relaxed), ..schedule.latest.lock().clone()? })
+    let total = schedule_tables(status).into_iter().reduce(ScheduleStatus::plus)?;
+    Some(ScheduleStatus { released: status.shared.schedule.released.load(Ordering::Relaxed), ..total })
+}
+
+/// The tables that [`schedule_status`] adds up, starting with `schedule.table`.
+pub fn schedule_tables(status: &Status) -> Vec<ScheduleStatus> {
+    status.shared.schedule.latest.lock().clone()
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    latest: Mutex<Option<ScheduleStatus>>,
+    latest: Mutex<Vec<ScheduleStatus>>,
     released: AtomicU64,
     baseline: AtomicU64,
 }
 
 impl Status {
-    pub(crate) fn set_schedule(&self, latest: Option<ScheduleStatus>) {
+    pub(crate) fn set_schedule(&self, latest: Vec<ScheduleStatus>) {
         *self.shared.schedule.latest.lock() = latest;
     }
 

@@ -7,10 +7,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use opentelemetry::KeyValue;
-use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
+use opentelemetry::trace::{Link, Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
 use pillion_client::{ConsumedRecord, Header};
 use pillion_trace_context::conventions::{self, operation_type};
+use pillion_trace_context::internal::format_baggage;
 use pillion_trace_context::telemetry::{RecordTracer, record_tracer_provider};
 use pillion_trace_context::{Propagators, TracingSpanContext};
 use ring::digest::{Context, SHA256};
@@ -57,6 +58,25 @@ struct Pair<'a> {
     encoding: Option<&'static str>,
 }
 
+/// The headers that identify an event, and the hash by which it is remembered.
+pub(super) struct Identity<'a> {
+    id: Option<&'a [u8]>,
+    event_type: Option<&'a [u8]>,
+    pub(super) hash: Uuid,
+}
+
+impl<'a> Identity<'a> {
+    pub(super) fn of(record: &'a ConsumedRecord, config: &SubscriptionConfig) -> Self {
+        let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
+        let event_type = header(record, "type").or_else(|| header(record, "eventType"));
+        let hash = match id {
+            Some(id) if config.id_header.is_some() => event_hash(record, id, event_type),
+            _ => record_hash(record),
+        };
+        Self { id, event_type, hash }
+    }
+}
+
 impl<'a> Batch<'a> {
     /// Adds a record, unless the batch has its event already.
     pub(super) fn push(
@@ -66,12 +86,7 @@ impl<'a> Batch<'a> {
         tracer: Option<&RecordTracer>,
     ) {
         let (topic, key) = (Some(record.topic.as_bytes()), record.key.as_deref());
-        let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
-        let event_type = header(record, "type").or_else(|| header(record, "eventType"));
-        let hash = match id.filter(|_| config.id_header.is_some()) {
-            Some(id) => event_hash(record, id, event_type),
-            None => record_hash(record),
-        };
+        let Identity { id, event_type, hash } = Identity::of(record, config);
         if !self.seen.insert(hash) {
             return;
         }
@@ -81,10 +96,13 @@ impl<'a> Batch<'a> {
         let pairs: Vec<_> =
             headers.clone().map(|(key, value)| Pair::new(Some(key.as_bytes()), value, header_text)).collect();
         let time_ms = u64::try_from(record.timestamp_ms).ok().filter(|time_ms| *time_ms < TIMESTAMP_MS_MAX);
-        let mut context = Propagators::in_force().extract(headers).into_context();
-        let span = tracer
-            .zip(context.as_mut())
-            .and_then(|(tracer, context)| tracer.start_child(context, || describe(record, config, id, event_type)));
+        let mut context = Propagators::in_force().extract(headers.clone()).into_context();
+        let span = tracer.zip(context.as_mut()).and_then(|(tracer, context)| {
+            let producer = context.traceparent;
+            let links = || vec![Link::with_context(producer.to_span_context())];
+            tracer.start_child(context, || describe(record, config, id, event_type).with_links(links()))
+        });
+        let baggage = || Propagators::in_force().extract_baggage(headers).as_deref().map(format_baggage);
         self.hashes.push(hash);
         self.ids.push(id);
         self.types.push(event_type);
@@ -92,7 +110,7 @@ impl<'a> Batch<'a> {
         self.payloads.push(pair.value);
         self.encodings.push(pair.encoding.unwrap_or("utf8"));
         self.headers.push(serde_json::to_string(&pairs).expect("texts can be serialized"));
-        self.contexts.push(context.as_ref().map(TracingSpanContext::format));
+        self.contexts.push(context.as_ref().map(TracingSpanContext::format).or_else(baggage));
         self.topics.push(&record.topic);
         self.partitions.push(record.partition);
         self.offsets.push(record.offset);
@@ -129,7 +147,10 @@ impl<'a> Batch<'a> {
             match &duplicates {
                 Ok(all) if all.contains(&index) => span.set_attribute(KeyValue::new("pillion.duplicate", true)),
                 Ok(_) => {}
-                Err(error) => span.set_status(Status::error(error.to_string())),
+                Err(error) => {
+                    span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, error.kind()));
+                    span.set_status(Status::error(error.to_string()));
+                }
             }
         }
         Ok(self.hashes.len().saturating_sub(duplicates?.len()))

@@ -33,6 +33,10 @@ pub struct SubscriptionConfig {
     pub table: TableName,
     /// The number of events in the table at which delivery waits.
     pub pending_max: u64,
+    /// Whether `pillion dev` has added it, so that it may have no worker.
+    pub is_implicit: bool,
+    /// Whether its database is that of `pillion dev`, whose tables are filled again after a reset.
+    pub is_disposable: bool,
     pub(super) starts_at_end: bool,
     pub(super) id_header: Option<String>,
     pub(super) retention: Duration,
@@ -63,7 +67,7 @@ static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
     Row::new("on.failure", choice(&[("stop", OnFailure::Stop), ("pause", OnFailure::Pause)]), "pause", field!(on_failure),
         "the action after a fatal error: stop exits; pause reports the error and retries the subscription"),
     Row::new("auto.init", exact_boolean(), "false", field!(auto_init),
-        "whether to create missing tables and functions; default: the top-level value"),
+        "whether to create missing tables and functions, and to update the functions; default: the top-level value"),
 ]);
 
 /// The settings that only a subscription's section has, in the order of the manual.
@@ -83,6 +87,8 @@ impl SubscriptionConfig {
             pattern: None,
             table: TableName { schema: String::new(), name: String::new() },
             pending_max: 0,
+            is_implicit: false,
+            is_disposable: false,
             starts_at_end: false,
             id_header: None,
             retention: Duration::ZERO,
@@ -104,6 +110,12 @@ impl SubscriptionConfig {
     /// The client id, and the consumer group to which the offsets are copied for lag monitoring.
     pub fn group(&self) -> String {
         format!("pillion-subscription-{}", self.name)
+    }
+
+    /// A test of whether the subscription includes a topic.
+    pub fn topic_filter(&self) -> impl Fn(&str) -> bool + use<> {
+        let selection = regex_lite::Regex::new(&self.selection());
+        move |topic| selection.as_ref().is_ok_and(|it| it.is_match(topic))
     }
 
     /// One regular expression for all subscribed topics.

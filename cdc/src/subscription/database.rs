@@ -2,8 +2,6 @@
 //!
 //! Every call is one round trip and one transaction, so it works through a pooler and a frozen process holds no lock.
 
-use std::time::Duration;
-
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
@@ -12,14 +10,10 @@ use tokio_postgres::types::{ToSql, Type};
 use super::config::SubscriptionConfig;
 use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
-use super::schema::{self, COMMENT, FUNCTIONS, SEQUENCE, TABLES};
+use super::schema::{self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES};
+use crate::postgres::profile::SUBSCRIPTION;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ControlError, ask};
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The server gives up first, so that abandoned statements do not pile up.
-const PRELUDE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s';
-    SET LOCAL statement_timeout = '50s'; SET LOCAL jit = off; SET LOCAL row_security = off;";
 
 /// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
 ///
@@ -43,16 +37,28 @@ struct Object {
     comment: Option<String>,
     is_granted: bool,
     lacks_key: bool,
+    hides_rows: bool,
+    revision: Option<u32>,
 }
 
 impl<'a> Database<'a> {
-    /// Connects, and checks the tables and functions. `may_create` creates the missing ones.
+    /// Connects, and checks the tables and functions. `may_create` creates the missing ones, and updates old ones.
     pub(super) async fn open(config: &'a SubscriptionConfig, may_create: bool) -> Result<Self> {
         let database = Self::connect(config).await?;
         let SubscriptionConfig { name, table, .. } = config;
         let objects = database.objects().await?;
         let mut expected = TABLES.iter().chain(&FUNCTIONS).map(|suffix| format!("{}{suffix}", table.name));
         match expected.find(|expected| objects.iter().all(|object| object.name != *expected)) {
+            Some(missing)
+                if missing == table.name
+                    && !config.is_disposable
+                    && objects.iter().any(|it| it.name == format!("{missing}_offsets")) =>
+            {
+                return Err(Fatal(format!(
+                    "{table} does not exist any more. Restore it, or accept the loss of its waiting events with \
+                     `pillion subscription init {name} --apply`"
+                )));
+            }
             Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
             Some(missing) => {
                 return Err(Fatal(format!(
@@ -61,6 +67,12 @@ impl<'a> Database<'a> {
                     table.schema,
                     config.postgres.database()
                 )));
+            }
+            None if may_create && database.is_outdated().await? => {
+                // The old functions keep working, and are reported as a problem.
+                if let Err(error) = database.create(&schema::init_sql(table, None, None)).await {
+                    tracing::warn!(%error, "the subscription's functions were not updated");
+                }
             }
             None => {}
         }
@@ -75,6 +87,13 @@ impl<'a> Database<'a> {
             let object = format!("{}.{}", table.schema, denied.name);
             return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
         }
+        if let Some(Object { name, .. }) = objects.iter().find(|object| object.hides_rows) {
+            let fix = "Disable it and revoke other roles' privileges instead, or give this role BYPASSRLS";
+            return Err(Fatal(format!(
+                "row-level security on {}.{name} applies to pillion's role. {fix}",
+                table.schema
+            )));
+        }
         let query = format!("SELECT to_json(name) FROM {}", database.name("_owner"));
         match database.value::<Option<String>>(&query).await? {
             Some(owner) if owner != *name => Err(Fatal(format!(
@@ -87,6 +106,11 @@ impl<'a> Database<'a> {
         }
     }
 
+    /// Whether a function has an older revision than this version installs.
+    pub(super) async fn is_outdated(&self) -> Result<bool> {
+        Ok(self.objects().await?.iter().filter_map(|object| object.revision).any(|revision| revision < REVISION))
+    }
+
     /// The SQL name of the table or function with this suffix.
     pub(super) fn name(&self, suffix: &str) -> String {
         schema::object(&self.config.table, suffix)
@@ -94,7 +118,7 @@ impl<'a> Database<'a> {
 
     /// Runs statements whose last row has one JSON value. No row counts as null.
     pub(super) async fn value<T: DeserializeOwned>(&self, statements: &str) -> Result<T> {
-        let rows = bounded(ask(self.control.client(), &format!("{PRELUDE} {statements}"))).await?;
+        let rows = bounded(ask(self.control.client(), &format!("{SUBSCRIPTION} {statements}"))).await?;
         let text = rows.last().and_then(|row| row.get(0)).filter(|text| !text.is_empty());
         serde_json::from_str(text.unwrap_or("null"))
             .map_err(|error| Fatal(format!("the tables of {} have been altered: {error}", self.config.table)))
@@ -142,17 +166,20 @@ impl<'a> Database<'a> {
             suffixes.iter().map(|suffix| literal(&format!("{}{suffix}", table.name))).collect::<Vec<_>>().join(", ")
         };
         let query = format!(
-            "SELECT name, comment, lacks_key, is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
+            "SELECT name, comment, lacks_key, hides_rows, revision,
+                is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
                 SELECT relname AS name, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
                     (SELECT bool_and(has_table_privilege(oid, p)) FROM unnest('{{select,insert,update,delete}}'::text[]) p)
-                    AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key
+                    AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key,
+                    row_security_active(oid) AS hides_rows, NULL::int AS revision
                 FROM pg_class WHERE relname IN ({})
                 UNION ALL
-                SELECT proname, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false
+                SELECT proname, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false,
+                    false, {INSTALLED_REVISION}
                 FROM pg_proc WHERE proname IN ({})
                 UNION ALL
                 SELECT relname, relnamespace, NULL,
-                    has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false
+                    has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false, false, NULL
                 FROM pg_class WHERE relkind = 'S' AND relname = {}
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             names(&TABLES),
@@ -172,8 +199,8 @@ impl<'a> Database<'a> {
 }
 
 async fn bounded<T>(request: impl Future<Output = Result<T, ControlError>>) -> Result<T> {
-    match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
+    match tokio::time::timeout(SUBSCRIPTION.deadline, request).await {
         Ok(response) => Ok(response?),
-        Err(_) => Err(Unavailable(format!("PostgreSQL has not responded for {} s", RESPONSE_TIMEOUT.as_secs()))),
+        Err(_) => Err(Unavailable(format!("PostgreSQL has not responded for {} s", SUBSCRIPTION.deadline.as_secs()))),
     }
 }

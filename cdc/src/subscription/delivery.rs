@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use pillion_client::batches::{RecordsError, StreamError};
-use pillion_client::internal::{has_changed_source, positions, start_batches};
+use pillion_client::internal::{has_changed_source, merge_by_time, positions, start_batches};
 use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Offset};
 use pillion_trace_context::telemetry::{self, RecordTracer};
 use pillion_trace_context::{causes, conventions};
@@ -51,6 +51,10 @@ impl<'a> Delivery<'a> {
         stored: Vec<(Log, Position)>,
     ) -> Result<Self> {
         let mut reader = Reader::new(config, client);
+        // A timeout must not overtake the reply in another topic. Within a topic, a key has only one partition.
+        if stored.windows(2).any(|pair| pair[0].0.topic != pair[1].0.topic) {
+            merge_by_time(&mut reader.consumer);
+        }
         let assignment =
             |log: &Log| Assignment { topic: log.topic.clone(), partition: log.partition, start: Offset::Earliest };
         reader.consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
@@ -100,8 +104,8 @@ impl<'a> Delivery<'a> {
         self.reader.end_turn();
     }
 
-    /// Stores the positions that only markers or aborted records have advanced, and returns all positions.
-    pub(super) async fn flush(&mut self) -> Result<impl Iterator<Item = &Position>> {
+    /// Stores the positions that only markers or aborted records have advanced.
+    pub(super) async fn flush(&mut self) -> Result<()> {
         let mut moved = Vec::new();
         for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.reader.consumer)) {
             if let Some(offset) =
@@ -115,7 +119,11 @@ impl<'a> Delivery<'a> {
             true => self.store.check_token().await?,
             false => drop(self.store.deliver(Batch::default(), &moved, None).await?),
         }
-        Ok(self.partitions.iter().map(|partition| &partition.position))
+        Ok(())
+    }
+
+    pub(super) fn positions(&self) -> impl Iterator<Item = &Position> {
+        self.partitions.iter().map(|partition| &partition.position)
     }
 
     /// Restarts the partitions whose position matches a batch after that position, and returns their logs.

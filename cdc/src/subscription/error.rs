@@ -27,6 +27,15 @@ pub enum SubscriptionError {
 pub(super) type Result<T, E = SubscriptionError> = std::result::Result<T, E>;
 
 impl SubscriptionError {
+    /// The `error.type` of a span.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Unavailable(_) | Self::Changed => "unavailable",
+            Self::Fenced => "fenced",
+            Self::Fatal(_) => "refused",
+        }
+    }
+
     fn new(is_fatal: bool, message: String) -> Self {
         if is_fatal { Self::Fatal(message) } else { Self::Unavailable(message) }
     }
@@ -36,14 +45,9 @@ impl From<ControlError> for SubscriptionError {
     fn from(error: ControlError) -> Self {
         const TRANSIENT: [SqlState; 3] =
             [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED, SqlState::READ_ONLY_SQL_TRANSACTION];
-        if let ControlError::Query(query) = &error
-            && let Some(response) = query.as_db_error()
-        {
-            // The error's detail may quote a row.
-            let message = format!("PostgreSQL rejected a statement: {}", response.message());
-            return Self::new(!error.is_retryable() && !TRANSIENT.contains(response.code()), message);
-        }
-        Self::new(!error.is_retryable(), causes::text(&error))
+        let (is_fatal, message) = (!error.is_retryable(), error.safe_message());
+        let Some(state) = error.sql_state() else { return Self::new(is_fatal, message) };
+        Self::new(is_fatal && !TRANSIENT.contains(state), format!("PostgreSQL rejected a statement: {message}"))
     }
 }
 

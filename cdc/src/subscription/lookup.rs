@@ -5,8 +5,9 @@ use serde::Deserialize;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use crate::admin::lookup::{Row, TIMEOUT, Term, time_and_error};
+use crate::admin::lookup::{Row, Term, time_and_error};
 use crate::postgres::PostgresUrl;
+use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::literal;
 
 /// Offsets and waiting events from one snapshot, so an event that is before the offset and not waiting is finished.
@@ -44,7 +45,7 @@ impl SubscriptionConfig {
         let unnamed = Self::new("", postgres.clone());
         let owner = async {
             let database = Database::connect(&unnamed).await?;
-            database.value::<String>(&format!("{TIMEOUT} SELECT to_json(name) FROM {}", database.name("_owner"))).await
+            database.value::<String>(&format!("{LOOKUP} SELECT to_json(name) FROM {}", database.name("_owner"))).await
         };
         let name = tokio::time::timeout(std::time::Duration::from_secs(5), owner).await.ok()?.ok()?;
         Some(Self { name, ..unnamed })
@@ -62,10 +63,10 @@ pub async fn received(
 ) -> Result<Received> {
     let database = Database::open(config, false).await?;
     let (table, offsets) = (database.name(""), database.name("_offsets"));
-    let (fields, is_match) = term.sql(["key", "id", "type", "payload", "tracingspancontext"]);
+    let (fields, is_match) = term.sql(["key", "id", "type", "payload"], &["tracingspancontext"]);
     let is_known = "(topic, partition, record_offset) IN (TABLE known)";
     let query = format!(
-        "{TIMEOUT} WITH known (t, p, o) AS (SELECT j->>0, (j->>1)::int, (j->>2)::int8 FROM json_array_elements({}) j)
+        "{LOOKUP} WITH known (t, p, o) AS (SELECT j->>0, (j->>1)::int, (j->>2)::int8 FROM json_array_elements({}) j)
         SELECT json_build_object(
             'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets}
                 WHERE (topic, partition) IN (SELECT t, p FROM known)),

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
+use super::handlers::Rollbacks;
 use super::queue::Queue;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
 use super::status::SubscriptionStatus;
@@ -16,6 +17,8 @@ use crate::postgres::quoting::literal;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// Commands take a subscription for stopped if it has not written `seen_at` for a minute.
+const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(20);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 const FAILING_EVENTS_MAX: u32 = 20;
 const PRUNED_ROWS_MAX: u64 = 5000;
@@ -32,12 +35,20 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
     let database = Database::open(config, false).await?;
-    let mut next_warning = Instant::now();
+    let [mut next_warning, mut active] = [Instant::now(); 2];
+    let activity = || status.update(|status| (status.state, status.delivered));
+    let mut rollbacks = Rollbacks::default();
     let [fail, failures] = ["_fail", "_failures"].map(|suffix| database.name(suffix));
     let record_failures = format!("SELECT count({fail}(seq, error)) FROM {failures}");
+    let mut was_idle = false;
     loop {
-        database.value::<u64>(&record_failures).await?;
+        let before = activity();
         let started = Instant::now();
+        // No handler can have failed while the table was empty.
+        if !was_idle {
+            database.value::<u64>(&record_failures).await?;
+            rollbacks.record(&database).await?;
+        }
         let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
         // A large table is read less often.
         let next = started + (started.elapsed() * 50).clamp(INTERVAL, INTERVAL_MAX);
@@ -47,6 +58,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             tracing::warn!(pending, cause, "the table has reached max.pending, so delivery waits for the handlers");
             next_warning = started + REMINDER_INTERVAL;
         }
+        let is_empty = queue.pending == 0;
         let (state, error) = status.update(|status| {
             status.queue = Some(queue);
             (status.state, status.error.clone().filter(|_| status.state == Paused))
@@ -66,7 +78,17 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
                 while prune(&database, suffix).await? == PRUNED_ROWS_MAX && Instant::now() < next {}
             }
         }
+        // Only a delivery fills an empty table. A round that has used up its time may have left expired ids.
+        let may_rest = is_empty && state == Delivering && Instant::now() < next;
         tokio::time::sleep_until(next).await;
+        let is_idle = || may_rest && activity() == before;
+        while is_idle() && started.elapsed() < IDLE_INTERVAL_MAX.min(active.elapsed() / 4) {
+            sleep(INTERVAL).await;
+        }
+        was_idle = is_idle();
+        if !was_idle {
+            active = Instant::now();
+        }
     }
 }
 

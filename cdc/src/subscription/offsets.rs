@@ -9,6 +9,7 @@ use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
+use super::repeats;
 use super::store::{self, Store};
 use super::topics::{self, Topics};
 
@@ -78,8 +79,10 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
 pub enum ResetMode {
     /// Nothing is changed.
     Preview,
-    /// The offsets move, and remembered events are skipped.
+    /// The offsets move, and remembered events are skipped. It is refused if they move back beyond those.
     Move,
+    /// The offsets move even beyond the remembered events.
+    Force,
     /// The offsets move, and the remembered events of all topics are forgotten.
     MoveAndForget,
 }
@@ -101,9 +104,13 @@ pub async fn reset(
     let mut logs = topics.logs(&admin).await?;
     logs.retain(|log| is_selected(&log.topic, log.partition));
     let positions = store::positions(&database).await?;
+    let mut copied =
+        if target == Target::Current { repeats::copied_offsets(config, &admin).await? } else { Vec::new() };
+    copied.retain(|it| !positions.contains_key(&(it.topic.clone(), it.partition)));
     let stored = logs.iter().map(|log| {
         let position = positions.get(&(log.topic.clone(), log.partition)).filter(|it| !it.is_of_other_topic(log));
-        let committed = position.map(|position| position.next_offset);
+        let copy = copied.iter().find(|it| it.partition == log.partition && it.topic == log.topic);
+        let committed = position.map(|position| position.next_offset).or(copy.map(|copy| copy.offset));
         PartitionLag { topic: log.topic.clone(), partition: log.partition, committed, ..PartitionLag::default() }
     });
     let stored: Vec<_> = stored.collect();
@@ -112,8 +119,15 @@ pub async fn reset(
         let planned = reset::plan(&admin, &logs[0].topic, target, IsolationLevel::ReadCommitted, &stored).await?;
         for log in logs {
             let Some(Some(plan)) = planned.get(log.partition as usize) else { continue };
+            if mode == ResetMode::Move
+                && let Some(current) = plan.current.filter(|current| *current > plan.offset)
+            {
+                repeats::check_reset(&database, &client, log, plan.offset, current).await?;
+            }
             moved.push((log, plan.offset));
-            plans.push(plan.clone());
+            let stored = positions.get(&(log.topic.clone(), log.partition));
+            let note = stored.filter(|it| it.is_of_other_topic(log)).map(|_| "the topic was recreated");
+            plans.push(Planned { note: plan.note.or(note), ..plan.clone() });
         }
     }
     let mut deleted = topics.deleted(&positions);
@@ -134,6 +148,9 @@ async fn list_topics(admin: &Admin, database: &Database<'_>) -> Result<Topics> {
     let mut config = database.config.clone();
     if config.topics.is_empty() && config.pattern.is_none() {
         config.pattern = database.value(&format!("SELECT to_json(topics) FROM {}", database.name("_owner"))).await?;
+        if config.pattern.is_none() {
+            config.topics = repeats::copied_offsets(&config, admin).await?.into_iter().map(|it| it.topic).collect();
+        }
     }
     Topics::list(admin, &config, &store::positions(database).await?).await
 }

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::error::Result;
+use super::error::{Result, SubscriptionError};
+use super::handlers::Holder;
 use crate::postgres::quoting::literal;
 
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
@@ -21,10 +22,15 @@ pub struct Queue {
     pub pending: u64,
     /// The number of events whose handler has failed.
     pub failing: u64,
-    /// The oldest event. One that crashes its worker appears only here.
+    /// The oldest event.
     pub oldest: Option<QueuedEvent>,
     /// The failing events with the longest backlogs.
     pub failing_events: Vec<QueuedEvent>,
+    /// The session that has held an event for longest.
+    pub holder: Option<Holder>,
+    /// Whether `subscription init` would install newer functions.
+    #[serde(default)]
+    pub is_outdated: bool,
 }
 
 /// An event without its payload. Its texts are users' data, and are shortened.
@@ -79,6 +85,9 @@ pub struct Affected {
     pub count: u64,
     /// The first of them.
     pub events: Vec<QueuedEvent>,
+    /// A session that holds a selected event, which was skipped.
+    #[serde(skip)]
+    pub holder: Option<Holder>,
 }
 
 /// Reads the queue, with at most `limit` failing events.
@@ -89,6 +98,15 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
     Queue::read(&Database::open(config, false).await?, limit).await
 }
 
+/// The topics of the selected events.
+///
+/// # Errors
+/// If the database or its tables cannot be used.
+pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Result<Vec<String>> {
+    let topics = format!("SELECT DISTINCT topic FROM {} WHERE {}", config.table.quoted(), condition(config, selection));
+    Database::open(config, false).await?.value(&format!("SELECT to_json(ARRAY({topics}))")).await
+}
+
 /// Ends the backoff of events, wakes the workers, and lists at most `limit` of the events. It skips those that a
 /// handler has taken.
 ///
@@ -97,7 +115,7 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
 pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
     let table = config.table.quoted();
     let free = format!("SELECT seq FROM {table} WHERE {} FOR UPDATE SKIP LOCKED", condition(config, selection));
-    change(config, &format!("UPDATE {table} e SET retry_at = now() WHERE seq IN ({free})"), limit).await
+    change(config, selection, &format!("UPDATE {table} e SET retry_at = now() WHERE seq IN ({free})"), limit).await
 }
 
 /// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
@@ -105,8 +123,13 @@ pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u3
 /// # Errors
 /// As [`retry`], or if a handler holds one of the events for ten seconds.
 pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    change(config, &format!("DELETE FROM {} e WHERE {}", config.table.quoted(), condition(config, selection)), limit)
-        .await
+    change(
+        config,
+        selection,
+        &format!("DELETE FROM {} e WHERE {}", config.table.quoted(), condition(config, selection)),
+        limit,
+    )
+    .await
 }
 
 impl Queue {
@@ -137,7 +160,10 @@ impl Queue {
                     JOIN {table} e USING (seq)) r ORDER BY backlog DESC, seq))
              FROM lanes"
         );
-        database.value(&query).await
+        let queue: Self = database.value(&query).await?;
+        // A taken event counts as pending until its handler commits.
+        let holder = if queue.pending > 0 { Holder::find(database, "true").await? } else { None };
+        Ok(Self { holder, is_outdated: database.is_outdated().await?, ..queue })
     }
 }
 
@@ -153,7 +179,7 @@ fn condition(config: &SubscriptionConfig, selection: &Selection) -> String {
     }
 }
 
-async fn change(config: &SubscriptionConfig, statement: &str, limit: u32) -> Result<Affected> {
+async fn change(config: &SubscriptionConfig, selection: &Selection, statement: &str, limit: u32) -> Result<Affected> {
     let statements = format!(
         "SELECT pg_notify({}, '');
          WITH changed AS ({statement} RETURNING {FIELDS})
@@ -161,5 +187,10 @@ async fn change(config: &SubscriptionConfig, statement: &str, limit: u32) -> Res
             'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {limit}))",
         literal(&config.table.name)
     );
-    Database::open(config, false).await?.value(&statements).await
+    let database = Database::open(config, false).await?;
+    let changed = database.value(&statements).await;
+    match (changed, Holder::find(&database, &condition(config, selection)).await.unwrap_or_default()) {
+        (Err(error), Some(holder)) => Err(SubscriptionError::Unavailable(format!("{error}: {holder}"))),
+        (changed, holder) => Ok(Affected { holder, ..changed? }),
+    }
 }

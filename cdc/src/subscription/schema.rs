@@ -4,7 +4,12 @@ use crate::postgres::TableName;
 use crate::postgres::quoting::{identifier, literal};
 
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
-pub(super) const COMMENT: &str = "pillion: subscription, format 1";
+pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
+/// The revision of the functions. Raise it with each change of them; older ones must keep working.
+pub(super) const REVISION: u32 = 2;
+/// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
+pub(super) const INSTALLED_REVISION: &str =
+    "coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)')::int, 1)";
 /// The suffixes of the tables' names.
 pub(super) const TABLES: [&str; 6] = ["", "_failures", "_owner", "_offsets", "_checkpoints", "_ids"];
 /// The suffix that PostgreSQL gives to the sequence of `seq`.
@@ -16,10 +21,12 @@ pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>) -> String {
     let mut sql = include_str!("schema.sql").replace("{comment}", &literal(COMMENT));
     sql = sql.replace("{channel}", &literal(&table.name)).replace("{sequence}", &literal(&object(table, SEQUENCE)));
-    for suffix in TABLES.into_iter().chain(FUNCTIONS) {
+    sql = sql.replace("{revision}", &REVISION.to_string()).replace("{installed_revision}", INSTALLED_REVISION);
+    let indexes = ["_lane", "_retry", "_checkpoints_age", "_ids_age"];
+    for suffix in TABLES.into_iter().chain(FUNCTIONS).chain(indexes) {
         sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
     }
-    for suffix in ["_lane", "_retry", "_checkpoints_age", "_ids_age"] {
+    for suffix in indexes {
         sql = sql.replace(&format!("{{index{suffix}}}"), &identifier(&format!("{}{suffix}", table.name)));
     }
     if table.schema != "public" {

@@ -1,3 +1,16 @@
+DO $pillion$ BEGIN
+    IF (SELECT {installed_revision} FROM pg_proc WHERE oid = to_regproc('{table_take}')) > {revision} THEN
+        RAISE 'a newer version of pillion has installed these functions; use that version';
+    END IF;
+    -- The remaining tables must not vouch for one that was dropped.
+    IF to_regclass('{table_offsets}') IS NULL AND to_regclass('{table_owner}') IS NOT NULL THEN
+        UPDATE {table_owner} SET topics = NULL, token = ~token;
+    END IF;
+    IF to_regclass('{table_ids}') IS NULL AND to_regclass('{table_checkpoints}') IS NOT NULL THEN
+        DELETE FROM {table_checkpoints};
+    END IF;
+END $pillion$;
+
 -- The events that are waiting for a handler.
 CREATE TABLE IF NOT EXISTS {table} (
     seq                bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -18,8 +31,6 @@ CREATE TABLE IF NOT EXISTS {table} (
     retry_at           timestamptz,
     error              text
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
-CREATE INDEX IF NOT EXISTS {index_lane} ON {table} (lane, seq) WHERE lane IS NOT NULL;
-CREATE INDEX IF NOT EXISTS {index_retry} ON {table} (retry_at) WHERE retry_at IS NOT NULL;
 
 -- Failures of events that another worker had already taken again. Nobody else takes such an event until that worker or
 -- pillion has recorded the failure, or the longest backoff has passed.
@@ -63,14 +74,28 @@ CREATE TABLE IF NOT EXISTS {table_checkpoints} (
     stored_at   timestamptz NOT NULL DEFAULT now(),
     PRIMARY KEY (topic, partition, hour)
 );
-CREATE INDEX IF NOT EXISTS {index_checkpoints_age} ON {table_checkpoints} (stored_at);
 
 -- The hashes of the events that have been delivered.
 CREATE TABLE IF NOT EXISTS {table_ids} (
     hash      uuid PRIMARY KEY,
     stored_at timestamptz NOT NULL DEFAULT now()
 );
-CREATE INDEX IF NOT EXISTS {index_ids_age} ON {table_ids} (stored_at);
+
+-- CREATE INDEX IF NOT EXISTS would wait for the running handlers, and block the others meanwhile.
+DO $pillion$ BEGIN
+    IF to_regclass('{table_lane}') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS {index_lane} ON {table} (lane, seq) WHERE lane IS NOT NULL;
+    END IF;
+    IF to_regclass('{table_retry}') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS {index_retry} ON {table} (retry_at) WHERE retry_at IS NOT NULL;
+    END IF;
+    IF to_regclass('{table_checkpoints_age}') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS {index_checkpoints_age} ON {table_checkpoints} (stored_at);
+    END IF;
+    IF to_regclass('{table_ids_age}') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS {index_ids_age} ON {table_ids} (stored_at);
+    END IF;
+END $pillion$;
 
 COMMENT ON TABLE {table} IS {comment};
 COMMENT ON TABLE {table_failures} IS {comment};
@@ -79,7 +104,8 @@ COMMENT ON TABLE {table_offsets} IS {comment};
 COMMENT ON TABLE {table_checkpoints} IS {comment};
 COMMENT ON TABLE {table_ids} IS {comment};
 
--- Deletes and returns the oldest events that are first in their key's order. A rollback returns them to the queue.
+-- Deletes and returns events that are first in their key's order. A rollback returns them to the queue, and leaves only
+-- one trace: the transaction's id in xmax. Another worker's event looks the same, but is locked.
 -- A queue's statistics are always stale, so the settings keep the plan on the indexes.
 CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SETOF {table}
 LANGUAGE plpgsql STRICT
@@ -87,26 +113,128 @@ SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET j
 SET plan_cache_mode = force_generic_plan
 AS $pillion$
 DECLARE
-    taken bigint;
+    revision CONSTANT integer := {revision};
+    -- The scan reads each row once, in chunks that double, and skips the keys that it has seen.
+    chunk bigint := least(max_events, 200) + 30;
+    first_seq bigint;
+    first_time timestamptz;
+    next_seq bigint;
+    seen bigint[];
+    is_last boolean := true;
+    -- The keys' first events. Those in one group may share a batch: 0 if new, 1 after one failure, null if taken before.
+    seqs bigint[];
+    groups bigint[];
+    ready_times timestamptz[];
+    ages integer[];
+    head record;
+    batch bigint[];
+    wanted integer;
+    locked record;
+    contexts text[];
+    taken bigint[] := ARRAY[]::bigint[];
 BEGIN
-    FOR taken IN
-        SELECT e.seq FROM {table} e
-        WHERE (e.retry_at IS NULL OR e.retry_at <= statement_timestamp())
-          AND e.seq <> ALL (ARRAY(
-              SELECT d.seq FROM {table_failures} d WHERE d.seq > 0 AND d.failed_at > now() - interval '5 minutes'))
-          AND CASE
-              WHEN e.lane IS NULL THEN true
-              -- This skips a failing key's backlog without an index lookup for each row.
-              WHEN e.lane IN (SELECT f.lane FROM {table} f WHERE f.retry_at > statement_timestamp()) THEN false
-              -- Another worker's event stays visible until its transaction commits.
-              ELSE e.seq = (SELECT p.seq FROM {table} p WHERE p.lane >= e.lane ORDER BY p.lane, p.seq LIMIT 1)
-          END
-        ORDER BY e.seq LIMIT max_events FOR UPDATE OF e SKIP LOCKED
+    -- Usually, the first few events are new or being handled, and need no sorting.
+    FOR head IN
+        SELECT e.ctid, e.seq, e.lane, e.retry_at, e.received_at, e.xmax, e.tracingspancontext FROM {table} e ORDER BY e.seq LIMIT chunk
     LOOP
-        RETURN QUERY DELETE FROM {table} e WHERE e.seq = taken RETURNING e.*;
+        first_seq := coalesce(first_seq, head.seq);
+        first_time := coalesce(first_time, head.received_at);
+        is_last := false;
+        EXIT WHEN max_events < 1 OR head.retry_at IS NOT NULL OR head.received_at > first_time + interval '1 minute';
+        IF head.xmax = '0' AND (head.lane = ANY (seen)) IS NOT TRUE THEN
+            RETURN QUERY DELETE FROM {table} e WHERE e.ctid = (
+                SELECT l.ctid FROM {table} l WHERE l.ctid = head.ctid AND l.retry_at IS NULL FOR UPDATE SKIP LOCKED) RETURNING e.*;
+            IF FOUND THEN
+                taken := taken || head.seq;
+                contexts := contexts || head.tracingspancontext;
+                EXIT WHEN cardinality(taken) = max_events;
+            END IF;
+        END IF;
+        seen := seen || head.lane;
+        next_seq := head.seq + 1;
+        is_last := cardinality(seen) < chunk AND cardinality(taken) > 0;
     END LOOP;
-    IF taken IS NOT NULL THEN
-        PERFORM set_config('pillion.has_taken', 'on', true);
+    seen := array_remove(seen, NULL);
+    IF cardinality(taken) = 0 THEN
+        seen := NULL;
+        next_seq := first_seq;
+    END IF;
+    <<scan>> WHILE NOT is_last AND cardinality(taken) <> max_events LOOP
+        SELECT coalesce(sum(h.events), 0) < chunk, max(h.last_seq) + 1, seen || array_remove(array_agg(h.lane), NULL),
+            seqs || array_agg(h.seq) FILTER (WHERE h.is_due),
+            groups || array_agg(CASE WHEN h.taken_age IS NOT NULL THEN NULL WHEN h.retry_at IS NULL THEN 0
+                WHEN h.attempts <= 1 THEN 1 ELSE -h.seq END) FILTER (WHERE h.is_due),
+            ready_times || array_agg(coalesce(h.retry_at, h.received_at)) FILTER (WHERE h.is_due),
+            ages || array_agg(coalesce(h.taken_age, h.written_age)) FILTER (WHERE h.is_due)
+        INTO is_last, next_seq, seen, seqs, groups, ready_times, ages
+        FROM (
+            SELECT min(c.lane) AS lane, min(c.seq) AS seq, max(c.seq) AS last_seq, count(*) AS events,
+                min(c.received_at) AS received_at, max(c.retry_at) AS retry_at, max(c.attempts) AS attempts,
+                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AS is_due, min(age(c.xmin)) AS written_age,
+                min(age(c.xmax)) FILTER (WHERE c.xmax <> '0' AND c.xmax <> c.xmin) AS taken_age
+            FROM (
+                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax FROM {table} e
+                WHERE e.seq >= next_seq AND (e.lane IS NULL OR e.lane NOT IN (SELECT unnest(seen))) ORDER BY e.seq LIMIT chunk
+            ) c GROUP BY c.lane, CASE WHEN c.lane IS NULL THEN c.seq END
+        ) h;
+        chunk := chunk * 2;
+        -- The search for a new event is skipped if there is none, and while this session's retries succeed, as after an outage.
+        CONTINUE WHEN seqs IS NULL;
+        IF NOT is_last AND array_position(groups, 0) IS NULL THEN
+            CONTINUE WHEN cardinality(seqs) < 30
+                OR (nullif(current_setting('pillion.retried_at', true), '')::numeric > extract(epoch FROM clock_timestamp()) - 1) IS NOT TRUE
+                AND EXISTS (SELECT FROM {table} e WHERE e.seq >= next_seq AND e.retry_at IS NULL);
+        END IF;
+        -- Events run in the order in which they became ready. A rolled-back one loses a minute, and also yields to all that
+        -- were waiting when it was taken. Its batch is halved, which separates a bad event from the others.
+        FOR head IN
+            SELECT h.id, array_agg(h.seq ORDER BY h.ready_at, h.seq) AS seqs, CASE WHEN h.id IS NOT NULL THEN min(h.ready_at)
+                WHEN max(h.age) > max(max(h.age)) FILTER (WHERE h.id IS NOT NULL) OVER ()
+                THEN min(h.ready_at) + interval '1 minute' END AS turn
+            FROM (SELECT unnest(seqs), unnest(groups), unnest(ready_times), unnest(ages)) h (seq, id, ready_at, age)
+            WHERE h.id = 0 OR cardinality(taken) = 0
+            GROUP BY h.id, CASE WHEN h.id IS NULL THEN h.age END ORDER BY turn, max(h.age) DESC
+        LOOP
+            batch := CASE WHEN head.id IS NULL THEN head.seqs[1:least((cardinality(head.seqs) + 1) / 2, max_events)] ELSE head.seqs END;
+            wanted := max_events - cardinality(taken);
+            FOR locked IN
+                SELECT l.* FROM unnest(batch) b (seq), LATERAL (
+                    SELECT e.seq, e.tracingspancontext FROM {table} e
+                    WHERE e.seq = b.seq AND (e.retry_at IS NULL OR e.retry_at <= statement_timestamp()) AND e.seq <> ALL (ARRAY(
+                        SELECT d.seq FROM {table_failures} d WHERE d.seq > 0 AND d.failed_at > now() - interval '5 minutes'))
+                    FOR UPDATE OF e SKIP LOCKED
+                ) l LIMIT wanted
+            LOOP
+                RETURN QUERY DELETE FROM {table} e WHERE e.seq = locked.seq RETURNING e.*;
+                taken := taken || locked.seq;
+                contexts := contexts || locked.tracingspancontext;
+            END LOOP;
+            IF cardinality(taken) > 0 AND head.id IS DISTINCT FROM 0 THEN
+                PERFORM set_config('pillion.retried_at', extract(epoch FROM clock_timestamp())::text, false);
+                EXIT scan;
+            ELSIF cardinality(taken) > 0 THEN
+                SELECT NULL, NULL, NULL, NULL INTO seqs, groups, ready_times, ages;
+            END IF;
+            EXIT WHEN cardinality(taken) > 0 OR head.id = 0 AND NOT is_last;
+        END LOOP;
+    END LOOP;
+    IF cardinality(taken) > 0 THEN
+        -- The outbox's column default reads this. After events with different contexts, the cause of a write is unknown.
+        IF current_setting('pillion.has_taken', true) = 'on' THEN
+            contexts := contexts || current_setting('pillion.taken_context', true);
+        END IF;
+        PERFORM set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true);
+        -- The second setting outlasts the transaction only if that commits.
+        PERFORM set_config('pillion.has_taken', 'on', true), set_config('pillion.taken', '{table} ' || taken::text, false);
+        IF current_query() ~* '_take"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
+            OR cardinality(taken) > 1 AND current_query() ~* '_take"?\s*\([^()]*\)\s*limit\M'
+        THEN
+            RAISE WARNING 'the events that this query filters out are deleted too' USING HINT = 'Handle every event that you take.';
+        END IF;
+    ELSIF row_security_active('{table}') THEN
+        IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = to_regclass('{table}')) THEN
+            RAISE WARNING 'row-level security hides all events from role %', current_user;
+        END IF;
     END IF;
 END
 $pillion$;
@@ -115,6 +243,8 @@ $pillion$;
 CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
 LANGUAGE plpgsql AS $pillion$
 DECLARE
+    revision CONSTANT integer := {revision};
+    last_take text[] := string_to_array(current_setting('pillion.taken', true), ' ');
     is_recorded boolean;
 BEGIN
     UPDATE {table} e
@@ -129,6 +259,9 @@ BEGIN
     IF NOT is_recorded AND current_setting('pillion.has_taken', true) = 'on' THEN
         RAISE 'this transaction has taken an event, and committing it would lose the event'
             USING HINT = 'Roll back first, and then record the failure.';
+    ELSIF NOT is_recorded AND last_take[1] = '{table}' AND event_seq = ANY (last_take[2]::bigint[]) THEN
+        RAISE WARNING 'event % will not be retried, because this connection has committed its take', event_seq
+            USING HINT = 'Turn autocommit off, and take and handle an event in one transaction.';
     END IF;
     DELETE FROM {table_failures} d WHERE d.seq = event_seq;
     RETURN is_recorded;
@@ -145,6 +278,7 @@ CREATE OR REPLACE FUNCTION {table_deliver}(
 LANGUAGE plpgsql SET lock_timeout = '10s' SET enable_seqscan = off SET jit = off
 SET plan_cache_mode = force_generic_plan AS $pillion$
 DECLARE
+    revision CONSTANT integer := {revision};
     moved {table_offsets};
     duplicates bigint[];
     issued bigint;

@@ -16,12 +16,15 @@ use super::database::Database;
 use super::delivery::Delivery;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position};
+use super::repeats;
 use super::status::{SubscriptionState, SubscriptionStatus};
-use super::store::{Positions, Store};
+use super::store::{self, Positions, Store};
 use super::topics::{self, Topics};
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest interval of the token's check. It is a quarter of the time since the last event.
+const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// An unchanged position is committed again before the cluster can expire it.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(600);
 /// The time for which a retry must run to end a pause, so that the status does not flap.
@@ -56,22 +59,42 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
             tracing::info!(topic, "the subscription is waiting for a topic that does not exist");
         }
     }
-    let stored = register(config, &client, &mut store, positions, topics.logs(&admin).await?).await?;
+    let logs = topics.logs(&admin).await?;
+    repeats::check_tables(database, &client, &logs).await?;
+    let stored = register(config, &client, &mut store, positions, logs).await?;
+    let expired = stored.iter().filter(|(log, position)| position.next_offset < log.start);
+    status.update(|it| it.expired_topics = expired.map(|(log, _)| log.topic.clone()).collect());
     let delivery = Delivery::start(config, store, &client, stored).await?;
     let session = Session {
         config,
         status,
         database,
         client,
-        offsets: Mutex::default(),
+        offsets: Mutex::new(delivery.positions().map(committed).collect()),
         problem: deleted.first().map(|topic| topics::deletion(topic, &config.name)),
         topics_changed: CancellationToken::new(),
     };
-    tokio::select! {
+    let Err(error) = tokio::select! {
         ended = session.deliver(delivery) => ended,
         ended = session.watch_topics(&topics) => ended,
         never = session.copy_offsets() => match never {},
+    };
+    // If the tables are gone, the group is the only record of what was delivered.
+    if let SubscriptionError::Fatal(_) = error {
+        let (group, offsets) = (GroupMetadata::outside(config.group()), session.offsets.lock().clone());
+        let _ = tokio::time::timeout(RECOVERY_TIME, session.client.commit_offsets(&group, offsets)).await;
     }
+    Err(error)
+}
+
+/// Copies the stored offsets to the group at a stop, so that a successor of the tables repeats nothing.
+pub(super) async fn copy_final_offsets(config: &SubscriptionConfig) -> Option<()> {
+    let database = Database::connect(config).await.ok()?;
+    // This waits for a delivery that was under way.
+    database.value::<()>(&format!("SELECT NULL FROM {} FOR SHARE", database.name("_owner"))).await.ok()?;
+    let (positions, is_subscribed) = (store::positions(&database).await.ok()?, config.topic_filter());
+    let offsets = positions.values().filter(|it| is_subscribed(&it.topic)).map(committed).collect();
+    topics::connect(config).await.ok()?.commit_offsets(&GroupMetadata::outside(config.group()), offsets).await.ok()
 }
 
 /// Stores a position for each new partition. Only a topic that was not subscribed at the last start may begin at its
@@ -117,7 +140,7 @@ async fn register(
 
 impl Session<'_> {
     async fn deliver(&self, mut delivery: Delivery<'_>) -> Result<Infallible> {
-        let (started, mut flushed) = (Instant::now(), Instant::now());
+        let [started, mut flushed, mut active] = [Instant::now(); 3];
         let was_paused = self.status.update(|it| it.state == SubscriptionState::Paused);
         let count = format!("SELECT count(*) FROM {}", self.database.name(""));
         // Only this session adds events, so the table is counted only when it may be full.
@@ -137,6 +160,9 @@ impl Session<'_> {
                 delay = CHECK_INTERVAL.min(delay * 2);
             } else {
                 let counts = delivery.poll().await?;
+                if counts.delivered + counts.duplicates > 0 {
+                    active = Instant::now();
+                }
                 (room, delay) = (room.saturating_sub(counts.delivered), FULL_DELAY_MIN);
                 self.status.update(|status| {
                     status.delivered += counts.delivered;
@@ -151,10 +177,13 @@ impl Session<'_> {
                     None => tracing::info!("the subscription has resumed"),
                 }
             }
-            if flushed.elapsed() >= CHECK_INTERVAL {
+            for (copy, position) in self.offsets.lock().iter_mut().zip(delivery.positions()) {
+                copy.offset = position.next_offset;
+            }
+            if flushed.elapsed() >= (active.elapsed() / 4).clamp(CHECK_INTERVAL, IDLE_INTERVAL_MAX) {
                 delivery.rest();
-                let offsets = delivery.flush().await?.map(committed).collect();
-                (*self.offsets.lock(), flushed) = (offsets, Instant::now());
+                delivery.flush().await?;
+                flushed = Instant::now();
             }
         }
         Err(SubscriptionError::Changed)
@@ -174,12 +203,13 @@ impl Session<'_> {
         }
     }
 
-    /// The group only serves lag monitoring, so its failures do not affect delivery.
+    /// The group serves lag monitoring and reveals lost tables. Its failures do not affect delivery.
     async fn copy_offsets(&self) -> Infallible {
         let group = GroupMetadata::outside(self.config.group());
         let (mut copied, mut copied_at, mut has_warned) = (Vec::new(), Instant::now(), false);
+        let mut delay = Duration::ZERO;
         loop {
-            sleep(CHECK_INTERVAL).await;
+            sleep(std::mem::replace(&mut delay, CHECK_INTERVAL)).await;
             if copied_at.elapsed() >= RECOMMIT_INTERVAL {
                 (copied, copied_at) = (Vec::new(), Instant::now());
             }

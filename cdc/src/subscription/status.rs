@@ -1,5 +1,6 @@
 //! The state and counters of a running subscription.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -50,6 +51,8 @@ pub struct SubscriptionSnapshot {
     pub duplicates: u64,
     /// The named topics that do not exist.
     pub missing_topics: Vec<String>,
+    /// The topics whose next records have been deleted.
+    pub expired_topics: BTreeSet<String>,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
     pub queue: Option<Queue>,
 }
@@ -62,6 +65,12 @@ impl SubscriptionStatus {
     /// The current status.
     pub fn snapshot(&self) -> SubscriptionSnapshot {
         self.0.lock().clone()
+    }
+
+    /// Marks a subscription that this process does not run for now.
+    pub fn stand_by(&self) {
+        self.set(SubscriptionState::Standby, None);
+        self.update(|status| status.queue = None);
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut SubscriptionSnapshot) -> T) -> T {

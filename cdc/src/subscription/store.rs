@@ -13,6 +13,9 @@ use super::position::{Checkpoint, Position};
 use crate::postgres::ControlError;
 use crate::postgres::quoting::literal;
 
+/// A row of the ids with this hash has the time before which delivered events were forgotten. It expires like the others.
+pub(super) const IDS_LOST: uuid::Uuid = uuid::Uuid::nil();
+
 /// The positions by topic and partition.
 pub(super) type Positions = BTreeMap<(String, i32), Position>;
 
@@ -88,6 +91,10 @@ impl<'a> Store<'a> {
         }
         if forgets_ids {
             statements.push_str(&format!("TRUNCATE {checkpoints}, {ids};"));
+        }
+        if (forgets_ids || self.selection.is_none()) && positions.iter().any(|it| it.next_offset > 0) {
+            statements
+                .push_str(&format!("INSERT INTO {ids} (hash) SELECT '{IDS_LOST}' WHERE NOT EXISTS (TABLE {ids});"));
         }
         statements.push_str(&self.replacement(positions, true, rand::random()));
         self.database.value::<bool>(&statements).await.map(drop)

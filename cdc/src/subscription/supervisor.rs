@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -12,15 +12,15 @@ use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::{maintenance, session};
+use crate::backoff::Backoff;
 use crate::config::OnFailure;
+use crate::terms::Terms;
 
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const DELAY_MIN: Duration = Duration::from_millis(20);
 /// The longest delay while a server is unavailable, and the shortest during a pause.
 const DELAY: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(5);
-
-/// A replica set's epoch while this process is its leader.
-type Leadership = watch::Receiver<Option<i32>>;
 
 /// Delivers until `stop` is cancelled or the future is dropped. A member of a replica set delivers only while it leads.
 ///
@@ -29,54 +29,58 @@ type Leadership = watch::Receiver<Option<i32>>;
 pub async fn run(
     config: SubscriptionConfig,
     status: SubscriptionStatus,
-    leadership: Option<Leadership>,
+    terms: Terms,
     stop: CancellationToken,
 ) -> Result<()> {
     let stop = stop.child_token();
     let _stops = stop.clone().drop_guard();
     let failed = |error: &dyn std::fmt::Display| SubscriptionError::Fatal(format!("its thread has failed: {error}"));
-    spawn(config, status, leadership, stop).map_err(|error| failed(&error))?.await.map_err(|error| failed(&error))?
+    spawn(config, status, terms, stop).map_err(|error| failed(&error))?.await.map_err(|error| failed(&error))?
 }
 
 /// This is not `async`, so that the subscription is compiled with this crate and not with its caller.
 fn spawn(
     config: SubscriptionConfig,
     status: SubscriptionStatus,
-    leadership: Option<Leadership>,
+    terms: Terms,
     stop: CancellationToken,
 ) -> std::io::Result<oneshot::Receiver<Result<()>>> {
     let (ended, end) = oneshot::channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let span = tracing::Span::current();
     std::thread::Builder::new().name("pillion-deliver".to_owned()).spawn(move || {
-        let (_leads, always) = watch::channel(Some(0));
-        let work = Box::pin(while_leader(&config, &status, leadership.unwrap_or(always)).instrument(span));
-        let _ = ended.send(runtime.block_on(stop.run_until_cancelled(work)).map_or(Ok(()), Err));
+        let work = Box::pin(while_leader(&config, &status, &terms).instrument(span));
+        let error = runtime.block_on(stop.run_until_cancelled(work));
+        let state = status.snapshot().state;
+        if matches!(state, SubscriptionState::Delivering | SubscriptionState::Full | SubscriptionState::Degraded) {
+            let _ = runtime.block_on(async { timeout(STOP_TIMEOUT, session::copy_final_offsets(&config)).await });
+        }
+        let _ = ended.send(error.map_or(Ok(()), Err));
     })?;
     Ok(end)
 }
 
-async fn while_leader(
-    config: &SubscriptionConfig,
-    status: &SubscriptionStatus,
-    mut leadership: Leadership,
-) -> SubscriptionError {
+async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, terms: &Terms) -> SubscriptionError {
     loop {
-        let is_leader = leadership.borrow_and_update().is_some();
-        status.set(if is_leader { SubscriptionState::Starting } else { SubscriptionState::Standby }, None);
-        status.update(|status| status.queue = None);
-        tokio::select! {
-            biased;
-            Ok(()) = leadership.changed() => {}
-            error = sessions(config, status), if is_leader => return error,
-            never = maintenance::run(config, status), if is_leader => match never {},
-            else => std::future::pending().await,
+        if !terms.is_leader() {
+            status.stand_by();
+        }
+        let delivering = async {
+            status.set(SubscriptionState::Starting, None);
+            tokio::select! {
+                biased;
+                error = sessions(config, status) => error,
+                never = maintenance::run(config, status) => match never {},
+            }
+        };
+        if let Some(error) = terms.run(Box::pin(delivering)).await {
+            return error;
         }
     }
 }
 
 async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> SubscriptionError {
-    let mut delay = DELAY_MIN;
+    let mut backoff = Backoff::default();
     loop {
         let started = Instant::now();
         let Err(mut error) = session::run(config, status).await;
@@ -87,27 +91,34 @@ async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> S
         {
             error = cause;
         }
-        delay = if started.elapsed() > DELAY { DELAY_MIN } else { delay * 2 };
-        delay = match &error {
-            SubscriptionError::Changed => delay.min(DELAY),
+        if started.elapsed() > DELAY {
+            backoff.reset_delay();
+        }
+        if !matches!(status.snapshot().state, SubscriptionState::Waiting | SubscriptionState::Paused) {
+            backoff.reset_reasons();
+        }
+        let delay = match &error {
+            SubscriptionError::Changed => backoff.next_delay(DELAY_MIN, DELAY),
             SubscriptionError::Fenced => {
                 tracing::debug!("{error}");
                 status.set(SubscriptionState::Standby, None);
                 // The jitter lets one of two processes keep delivering.
-                DELAY.mul_f64(rand::random_range(0.5..2.0))
+                backoff.next_delay(DELAY, DELAY).mul_f64(rand::random_range(0.5..2.0))
             }
             SubscriptionError::Unavailable(reason) => {
-                if status.set(SubscriptionState::Waiting, Some(reason.clone())).as_ref() != Some(reason) {
+                status.set(SubscriptionState::Waiting, Some(reason.clone()));
+                if backoff.should_log(reason) {
                     tracing::warn!(reason, "the subscription is waiting");
                 }
-                delay.min(DELAY)
+                backoff.next_delay(DELAY_MIN, DELAY)
             }
             SubscriptionError::Fatal(_) if config.on_failure == OnFailure::Stop => return error,
             SubscriptionError::Fatal(reason) => {
-                if status.set(SubscriptionState::Paused, Some(reason.clone())).as_ref() != Some(reason) {
+                status.set(SubscriptionState::Paused, Some(reason.clone()));
+                if backoff.should_log(reason) {
                     tracing::error!(reason, "the subscription has failed and will be retried");
                 }
-                delay.clamp(DELAY, DELAY_MAX)
+                backoff.next_delay(DELAY, DELAY_MAX)
             }
         };
         sleep(delay).await;

@@ -91,8 +91,21 @@ async fn the_password_file_is_read_for_each_connection_and_serves_the_stream() -
     let error = write(&url).await.unwrap_err().to_string();
     assert!(error.contains("chmod 600") && !error.contains(PASSWORD), "{error}");
     fs::set_permissions(&file, Permissions::from_mode(0o600))?;
-    let running = start(config_for(&encrypted.server, url), &Recorder::default());
+    let recorder = Recorder::default();
+    let running = start(config_for(&encrypted.server, url), &recorder);
     running.until_streaming().await;
+
+    // Kubernetes replaces a mounted Secret in this way.
+    let (client, next) = (encrypted.server.connect().await?, file.with_extension("next"));
+    fs::write(&next, "*:*:*:relay:rotated\n")?;
+    fs::set_permissions(&next, Permissions::from_mode(0o440))?;
+    fs::rename(next, file)?;
+    client.batch_execute("alter role relay password 'rotated'").await?;
+    client
+        .batch_execute("select pg_terminate_backend(pid, 10000) from pg_stat_activity where usename = 'relay'")
+        .await?;
+    crate::insert(&client, "outbox", 1).await?;
+    recorder.until_id(&crate::id(1)).await;
     Ok(running.stop().await?)
 }
 

@@ -40,6 +40,22 @@ async fn a_clean_switchover_needs_no_operator() -> Result<()> {
     insert(&new, "outbox", last + 2).await?;
     recorder.until_id(&id(last + 2)).await;
     assert_eq!(ids(&recorder), (1..=last + 2).map(id).collect::<Vec<_>>());
+    running.stop().await?;
+
+    // The former primary returns with its slot, which is not read and is then dropped.
+    primary.follow_with_slots(&standby, "former", &[]).await?;
+    let misdirected = crate::config(&primary);
+    let waiting = start(misdirected.clone(), &recorder);
+    while !format!("{:?}", misdirected.status.snapshot()).contains("the server is now a standby") {
+        assert!(Instant::now() < deadline, "{:?}", misdirected.status.snapshot());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    waiting.stop().await?;
+    let running = start(config, &recorder);
+    until_true(&primary.connect().await?, "select count(*) = 0 from pg_replication_slots where slot_name = 'pillion'")
+        .await?;
+    insert(&new, "outbox", last + 3).await?;
+    recorder.until_id(&id(last + 3)).await;
     Ok(running.stop().await?)
 }
 

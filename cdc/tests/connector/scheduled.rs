@@ -172,8 +172,10 @@ async fn nothing_is_released_on_a_promoted_server_without_the_slot() -> Result<(
     standby.promote().await?;
     new.batch_execute(&due(1)).await?;
     // Only the scheduler reconnects. The stream stays on the old server.
-    until_true(&old, "select pg_terminate_backend(pid) from pg_stat_activity where query like 'SET TRANSACTION%'")
-        .await?;
+    let kill =
+        "select pg_terminate_backend(pid) from pg_stat_activity where query ~ '^(SET TRANSACTION|select nspname)'";
+    until_true(&old, kill).await?;
+    old.batch_execute("create table ends_the_quiet_period ()").await?;
     until_blocked(&running.status, "slot pillion is not being streamed").await;
     assert_eq!(count(&new, "outbox").await?, 0);
     Ok(())

@@ -87,11 +87,9 @@ async fn a_table_that_is_no_outbox_is_refused_by_name() -> Result<()> {
     let client = server.connect().await?;
     client.batch_execute("create table outbox (id uuid primary key, payload jsonb)").await?;
     let running = start(config(&server), &Recorder::default());
-    running.until_streaming().await;
-    client.batch_execute("insert into outbox values (gen_random_uuid(), '{}')").await?;
     let error = running.task.await?.unwrap_err();
-    assert!(matches!(error, ConnectorError::Table(_)), "{error}");
-    assert!(error.to_string().contains("public.outbox has no column `aggregateid`"), "{error}");
+    assert!(matches!(error, ConnectorError::Checks(_)), "{error}");
+    assert!(error.to_string().contains("public.outbox has no column `aggregatetype`"), "{error}");
     Ok(())
 }
 

@@ -156,7 +156,7 @@ async fn a_slot_of_someone_elses_and_a_slot_that_is_gone_are_refused_with_what_t
     until_free(&client).await?;
     client.batch_execute("select pg_drop_replication_slot('pillion')").await?;
     let error = start(initial(&server), &made).task.await?.unwrap_err();
-    assert!(error.to_string().contains("pillion outbox audit --repair"), "{error}");
+    assert!(error.to_string().contains("pillion recover"), "{error}");
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use pillion_wire::records::RecordsError;
 
 use super::continuity::Source;
 use super::fetched::{Fetched, Position};
+use super::merging::Backlog;
 use super::request::Answer;
 use super::{ConsumedRecord, ConsumerLimits};
 use crate::error::ClientError;
@@ -48,6 +49,8 @@ pub(super) struct Assigned {
     has_started: bool,
     /// See [`super::continuity::start_batches`].
     pub(super) start_batch: Option<[i64; 3]>,
+    /// `None` until the first response after a seek, and unless the consumer merges.
+    pub(super) backlog: Option<Backlog>,
 }
 
 /// The records of one poll.
@@ -65,7 +68,7 @@ impl PollBuffer {
         Self { records: Vec::new(), records_max, bytes: 0, limits, are_limits_soft, has_reached_soft_limits: false }
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         self.records.is_empty() || self.records.len() < self.records_max && self.bytes < self.limits.poll_bytes
     }
 }
@@ -96,6 +99,7 @@ impl Assigned {
             source: None,
             has_started: false,
             start_batch: None,
+            backlog: None,
         }
     }
 
@@ -105,6 +109,7 @@ impl Assigned {
         self.place = place(start);
         self.fetched = None;
         self.not_before = None;
+        self.backlog = None;
         (self.has_started, self.start_batch) = (false, None);
     }
 
@@ -201,7 +206,7 @@ impl Assigned {
                     });
                 }
                 Ok(None) => {
-                    self.fetched = None;
+                    self.fetched.take_if(|fetched| fetched.is_exhausted());
                     return Ok(());
                 }
                 Err(_) if buffer.are_limits_soft => {

@@ -55,6 +55,10 @@ pub(crate) struct Fetched {
     before_batch: (Bytes, i64),
     /// A failure that the next call returns.
     failure: Option<RecordsError>,
+    /// Reading stops before a batch with a later time.
+    pub(super) until_ms: Option<i64>,
+    /// A later time comes from a wrong clock, and must not hold up its partition.
+    pub(super) plausible_ms: i64,
 }
 
 impl Fetched {
@@ -71,6 +75,8 @@ impl Fetched {
             records: None,
             next_offset: 0,
             failure: None,
+            until_ms: None,
+            plausible_ms: i64::MAX,
         }
     }
 
@@ -94,6 +100,21 @@ impl Fetched {
         let header = BatchHeader::parse(&self.batches).ok()?;
         let has_entry = header.base_offset <= offset && header.record_count > header.last_offset_delta;
         has_entry.then_some([header.base_offset, header.max_timestamp, header.producer_id])
+    }
+
+    /// The latest timestamp of the next batch; `None` within a batch, and before a failure.
+    pub(super) fn next_time_ms(&self) -> Option<i64> {
+        if self.records.is_some() || self.failure.is_some() {
+            return None;
+        }
+        let time = BatchHeader::parse(&self.batches).ok()?.max_timestamp;
+        Some(if time > self.plausible_ms { 0 } else { time })
+    }
+
+    /// Keeps a copy of at most `bytes`, which frees the response. No batch may be open.
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        self.batches = Bytes::copy_from_slice(&self.batches[..bytes.min(self.batches.len())]);
+        self.before_batch = (self.batches.clone(), self.next_offset);
     }
 
     /// Frees the decoder. [`Fetched::next`] then reads its batch again, and skips the records before the position.
@@ -129,6 +150,9 @@ impl Fetched {
                     None => *records.header(),
                 },
                 None => {
+                    if self.until_ms.is_some() && self.next_time_ms() > self.until_ms {
+                        return Ok(None);
+                    }
                     let Some(size) = self.whole_batch() else { return Ok(None) };
                     let header = self.open_batch(size, limits)?;
                     if self.records.is_some() {

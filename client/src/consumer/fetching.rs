@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use pillion_wire::ErrorCode;
@@ -12,14 +12,18 @@ use tokio::sync::oneshot;
 
 use super::assigned::Reaction;
 use super::continuity::Source;
+use super::merging::{Backlog, Next};
 use super::request::{self, Wanted};
 use super::{Consumer, Side};
 use crate::connection::{Connection, ConnectionError};
+
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 
 /// A fetch under way.
 pub(super) struct Fetch {
     pub(super) wanted: Vec<Wanted>,
     version: i16,
+    requested_at: Instant,
     pub(super) connection: Arc<Connection>,
     pub(super) answer: oneshot::Receiver<Result<Bytes, ConnectionError>>,
 }
@@ -31,12 +35,20 @@ impl Consumer {
         let cluster = self.client.metadata.cluster();
         let mut by_leader: BTreeMap<i32, Vec<Wanted>> = BTreeMap::new();
         let mut occupied = HashSet::new();
+        let (is_blocked, next) = (self.earliest().is_none(), self.next_batches());
+        let first = next.iter().min().filter(|first| is_blocked && **first != Next::Nothing);
+        // Of dropped batches with equal times, a response may have room for only one.
+        let earliest = next.iter().position(|it| Some(it) == first);
+        let is_awaited = |index: usize| {
+            first.is_some() && next.get(index) == first && (first == Some(&Next::Unknown) || earliest == Some(index))
+        };
         for index in 0..self.assigned.len() {
             let assigned = &self.assigned[index];
             let leader = cluster.leader(&assigned.topic, assigned.partition);
             // A fetch without this partition could hold it up for as long as the broker waits.
-            if assigned.fetched.is_some() {
+            if assigned.fetched.is_some() || matches!(next.get(index), Some(Next::At(_))) && !is_awaited(index) {
                 occupied.extend(leader.map(|(node, _)| node));
+                continue;
             }
             let Some(position) = assigned.fetch_from(now) else { continue };
             let Some((node, leader_epoch)) = leader else {
@@ -56,17 +68,24 @@ impl Consumer {
             });
         }
         for (node, wanted) in by_leader {
-            if !occupied.contains(&node) && !self.fetches.contains_key(&node) {
-                self.send_fetch(node, wanted);
+            let is_needed = !occupied.contains(&node) || wanted.iter().any(|it| is_awaited(it.index));
+            if is_needed && !self.fetches.contains_key(&node) {
+                self.send_fetch(node, wanted, &is_awaited);
             }
         }
     }
 
-    fn send_fetch(&mut self, node: i32, mut wanted: Vec<Wanted>) {
+    /// `is_awaited` selects the partitions without which a merge cannot continue.
+    fn send_fetch(&mut self, node: i32, mut wanted: Vec<Wanted>, is_awaited: &dyn Fn(usize) -> bool) {
         let Some(connection) = self.pool.established(node) else { return self.connect(node) };
         // A broker fills the response in the order of the request, so a fixed order would starve the last partitions.
         let first = self.fetch_count % wanted.len();
         wanted.rotate_left(first);
+        let mut config = self.config.clone();
+        if wanted.iter().any(|it| is_awaited(it.index)) {
+            wanted.sort_by_key(|it| !is_awaited(it.index));
+            (config.fetch_max_wait, config.max_partition_fetch_bytes) = (Duration::ZERO, self.make_room());
+        }
         self.fetch_count = self.fetch_count.wrapping_add(1);
         for wanted in &wanted {
             self.client.metadata.track(&wanted.topic, false);
@@ -81,10 +100,10 @@ impl Consumer {
                 return self.failed.push_back(error.into());
             }
         };
-        let message = request::build(&self.config, version, &wanted);
+        let message = request::build(&config, version, &wanted);
         let timeout = self.config.fetch_max_wait + self.client.config.request_timeout;
         let answer = connection.exchange_later(&message, version, timeout);
-        self.fetches.insert(node, Fetch { wanted, version, connection, answer });
+        self.fetches.insert(node, Fetch { wanted, version, requested_at: Instant::now(), connection, answer });
     }
 
     fn connect(&mut self, node: i32) {
@@ -130,8 +149,18 @@ impl Consumer {
             self.pause_all(&fetch.wanted);
             return;
         }
-        for (wanted, answer) in request::answers(response, fetch.version, &fetch.wanted) {
+        let answers = request::answers(response, fetch.version, &fetch.wanted);
+        // Compaction may have left no batch before a partition's end.
+        let is_empty = answers.iter().all(|(_, answer)| answer.fetched.is_exhausted());
+        for (wanted, mut answer) in answers {
             let Some(index) = self.index_of(&wanted) else { continue };
+            if self.is_merging && answer.code.is_ok() {
+                let end = if is_empty { 0 } else { answer.last_stable_offset };
+                self.assigned[index].backlog =
+                    Some(Backlog { requested_at: fetch.requested_at, end, dropped_ms: None });
+                answer.fetched.plausible_ms =
+                    (UNIX_EPOCH.elapsed().unwrap_or_default() + CLOCK_SKEW_MAX).as_millis() as i64;
+            }
             match self.assigned[index].take_in(answer) {
                 Reaction::Taken => {}
                 Reaction::Wait { refresh } => {

@@ -16,6 +16,7 @@ mod config;
 pub(crate) mod continuity;
 mod fetched;
 mod fetching;
+pub(crate) mod merging;
 pub(crate) mod rationing;
 mod request;
 mod starts;
@@ -66,6 +67,8 @@ pub struct Consumer {
     fetch_count: usize,
     /// See [`continuity::has_changed_source`].
     has_changed_source: bool,
+    /// See [`merging::merge_by_time`].
+    is_merging: bool,
 }
 
 /// What a side task has come to.
@@ -96,6 +99,7 @@ impl Consumer {
             generation: 0,
             fetch_count: 0,
             has_changed_source: false,
+            is_merging: false,
         }
     }
 
@@ -274,8 +278,9 @@ impl Consumer {
         self.has_reached_soft_limits = false;
         // An open decoder goes first, so that there is never a second one.
         let first = self.assigned.iter().position(Assigned::is_decompressing).unwrap_or(self.turn);
-        for step in 0..count {
-            let index = (first + step) % count;
+        for step in 0.. {
+            let index = if self.is_merging { self.earliest() } else { (step < count).then(|| (first + step) % count) };
+            let (Some(index), true) = (index, buffer.has_room()) else { break };
             if let Err(error) = self.assigned[index].hand_out(&mut buffer) {
                 self.pause(index);
                 if buffer.records.is_empty() {

@@ -35,6 +35,7 @@ pub(super) struct Wanted {
 pub(super) struct Answer {
     pub(super) code: ErrorCode,
     pub(super) high_watermark: i64,
+    pub(super) last_stable_offset: i64,
     /// Where the log was cut back to below the position, if it was.
     pub(super) truncated_to: Option<i64>,
     pub(super) fetched: Fetched,
@@ -104,6 +105,7 @@ fn answer(data: PartitionData) -> Answer {
     Answer {
         code: ErrorCode::from_code(data.error_code),
         high_watermark: data.high_watermark,
+        last_stable_offset: data.last_stable_offset,
         truncated_to: (data.diverging_epoch.end_offset >= 0).then_some(data.diverging_epoch.end_offset),
         fetched: Fetched::new(batches, data.aborted_transactions),
     }

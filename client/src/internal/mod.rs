@@ -5,6 +5,16 @@ pub mod reset;
 
 pub use crate::admin::topics::topic_operations;
 pub use crate::consumer::continuity::{has_changed_source, positions, start_batches};
+pub use crate::consumer::merging::merge_by_time;
 pub use crate::consumer::rationing::{has_reached_soft_limits, is_decompressing, set_soft_limits};
 pub use crate::security::security_settings;
 pub use crate::transaction::epoch::epoch_lag;
+
+/// Whether ACLs may hide topics and groups from a listing. Kafka's protocol does not report that, but normally only a
+/// user whom no ACL restricts may act as a broker.
+pub async fn is_restricted(admin: &crate::Admin) -> bool {
+    admin
+        .cluster_operations()
+        .await
+        .is_ok_and(|allowed| allowed & (1 << crate::AclOperation::ClusterAction as i32) == 0)
+}

@@ -43,6 +43,7 @@ pub(super) async fn describe(
         "configsOf": first,
         "process": process::look().as_ref().map(overview::process_json),
         "counted": counted.as_ref().map(|seen| overview::broker_json(seen, &[])),
+        "warningsHidden": !api.watched.permits(Role::Administrator),
         "warnings": warnings.iter().map(warning).collect::<Vec<_>>(),
     });
     let known = || broker_settings().chain(security_settings()).filter(|_| counted.is_some());

@@ -68,7 +68,9 @@ pub(super) async fn list(
                 }
             }
         }
-        respond(json!({ "total": total, "stale": stale }), [("tables", rows)])
+        let hidden =
+            connectors.iter().flat_map(|one| one.status.tables()).filter(|one| !api.watched.may_see_table(one));
+        respond(json!({ "total": total, "stale": stale, "hidden": hidden.count() }), [("tables", rows)])
     });
     Ok(listed.await?)
 }

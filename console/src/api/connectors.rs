@@ -73,7 +73,11 @@ pub(super) fn find(api: &Api, name: &str) -> Result<WatchedConnector, ApiError> 
 
 /// What a connector says of itself. Its database is named without the password.
 pub(super) fn summary(connector: &WatchedConnector, watched: &Watched) -> Value {
-    let seen = connector.status.snapshot();
+    let mut seen = connector.status.snapshot();
+    if watched.viewer().denied().hides(None) {
+        seen.last_event_id = None;
+    }
+    let shown = |error: String| watched.shown_error(&error);
     let config = &connector.config;
     json!({
         "name": connector.name,
@@ -95,17 +99,17 @@ pub(super) fn summary(connector: &WatchedConnector, watched: &Watched) -> Value 
         "commits": seen.commits,
         "skipped": seen.rows_skipped,
         "deadLetters": seen.dead_letters,
-        "openDeadLetters": watched.open_letters().get(&config.dead_letter_topic),
+        "openDeadLetters": watched.open_letters(&connector.name),
         "staleTables": connector.status.tables().filter(|table| table.stale.is_some()).count(),
         "schedule": schedule::summary(connector, watched),
         "sessions": seen.sessions,
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),
-        "lastError": seen.last_error.as_deref().map(redact::text),
-        "pruneError": pillion_cdc::internal::prune_error(&connector.status).as_deref().map(redact::text),
+        "lastError": seen.last_error.map(shown),
+        "pruneError": pillion_cdc::internal::prune_error(&connector.status).map(shown),
         "suspendedSinceMs": connector.status.suspended_since_ms(),
         "paused": connector.status.pause().map(|pause| Pause {
-            reason: redact::text(&pause.reason), since_ms: pause.since_ms, attempts: pause.attempts,
+            reason: shown(pause.reason), since_ms: pause.since_ms, attempts: pause.attempts,
         }),
     })
 }

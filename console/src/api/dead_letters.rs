@@ -9,7 +9,9 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use pillion_cdc::internal::letters::{self, Correction, Letter, LetterError, LetterState, Outcome, Resolver};
+use pillion_cdc::internal::letters::{
+    self, Correction, Count, Letter, LetterError, LetterState, Outcome, Owner, Resolver,
+};
 use pillion_cdc::outbox::{DeadLetter, WriteBackError};
 use pillion_client::{Client, ConsumedRecord};
 use serde::Deserialize;
@@ -69,11 +71,25 @@ impl Scope {
             _ => Err(ApiError::bad("name either a connector or a topic")),
         }
     }
+
+    /// Refuses to act as the connector on an event for a topic that is denied to the user.
+    async fn authorize(&self, api: &Api, record: &ConsumedRecord, correction: &Correction) -> Result<(), ApiError> {
+        let denied = api.watched.viewer().denied();
+        let is_restricted = !(denied.reading.is_empty() && denied.writing.is_empty());
+        let (Some(connector), true) = (&self.connector, is_restricted) else { return Ok(()) };
+        match letters::destination(&connector.config, record, correction).await {
+            Some(topic) if denied.forbids_writing(&topic) => Err(ApiError::denied_topic()),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Change {
     async fn find(&self, api: &Api, memory: &Reservation) -> Result<(Scope, ConsumedRecord), ApiError> {
         let scope = Scope::of(api, self.connector.as_deref(), self.topic.as_deref()).await?;
+        if api.watched.viewer().denied().forbids_writing(&letters::state_topic(&scope.topic)) {
+            return Err(ApiError::denied_topic());
+        }
         let (user, position) = (api.cluster.for_topic(&scope.topic).await?, (self.partition, self.offset));
         let record = letters::read_record(&user, &scope.topic, position, record_bytes(memory)).await?;
         let record = record.filter(|one| self.letter.as_ref().is_none_or(|id| *id == Letter(one).id().to_string()));
@@ -94,20 +110,42 @@ pub(super) async fn list(
     let scope = Scope::of(&api, listing.connector.as_deref(), listing.topic.as_deref()).await?;
     let clients = (&api.cluster.for_leader().await?, &scope.client);
     let (mut total, mut open, mut listed) = (0_u64, 0, BTreeMap::new());
+    let mut others = 0_u64;
+    let connectors = if api.watched.permits(Role::Monitor) { api.watched.connectors() } else { Vec::new() };
+    let owner = match &scope.connector {
+        Some(connector) => Some(Owner::of(&scope.client, &connector.config).await),
+        None => None,
+    };
+    let mut writers = Vec::new();
+    for connector in &connectors {
+        if owner.is_none() && connector.config.dead_letter_topic == scope.topic {
+            writers.push((&connector.name, Owner::of(&scope.client, &connector.config).await));
+        }
+    }
     let warning = letters::scan_with_states(clients, &scope.topic, record_bytes(&memory), |record, state| {
+        if owner.as_ref().is_some_and(|owner| !owner.owns(Letter(record).source())) {
+            others += 1;
+            return;
+        }
         let is_open = state == Some(LetterState::Open);
         (total, open) = (total + 1, open + u64::from(is_open));
-        listed.insert((is_open, record.timestamp_ms, record.offset, record.partition), summary(&scope, record, state));
+        let (mut letter, source) = (summary(&scope, record, state), Letter(record).source());
+        let writer = writers.iter().find(|(_, owner)| source.is_some() && owner.owns(source)).map(|(name, _)| *name);
+        letter["connector"] = json!(writer.or(scope.connector.as_ref().map(|it| &it.name)));
+        listed.insert((is_open, record.timestamp_ms, record.offset, record.partition), letter);
         if listed.len() > LISTED_MAX {
             listed.pop_first();
         }
     })
     .await?;
     let (open, listed) = (warning.is_none().then_some(open), Vec::from_iter(listed.into_values().rev()));
-    if scope.connector.is_some() {
-        api.watched.set_open_letters(&scope.topic, open);
+    if let Some((connector, open)) = scope.connector.as_ref().zip(open) {
+        let before = api.watched.letters(&connector.name).and_then(Result::ok).unwrap_or_default();
+        api.watched.set_letters(&connector.name, Some(Ok(Count { total, open, ..before })));
     }
-    Ok(Json(json!({ "topic": scope.topic, "total": total, "open": open, "letters": listed, "warning": warning })))
+    Ok(Json(json!({
+        "topic": scope.topic, "total": total, "open": open, "others": others, "letters": listed, "warning": warning,
+    })))
 }
 
 fn summary(scope: &Scope, record: &ConsumedRecord, state: Option<LetterState>) -> Value {
@@ -159,6 +197,7 @@ pub(super) async fn replay(
         ));
     }
     let (scope, record) = change.find(&api, &memory).await?;
+    scope.authorize(&api, &record, &change.correction).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
     resolver.load(&[&record]).await?;
     let outcome = match &scope.connector {
@@ -180,6 +219,7 @@ pub(super) async fn dismiss(
     Command(change): Command<Change>,
 ) -> Result<Json<Value>, ApiError> {
     let (scope, record) = change.find(&api, &memory).await?;
+    scope.authorize(&api, &record, &Correction::default()).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
     resolver.load(&[&record]).await?;
     resolver.dismiss(&[Letter(&record).id()]).await?;

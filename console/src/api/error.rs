@@ -51,6 +51,11 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, reason)
     }
 
+    /// An ACL explicitly denies a topic that the request would affect.
+    pub(super) fn denied_topic() -> Self {
+        Self::new(StatusCode::FORBIDDEN, "an ACL denies you a topic that this would affect; ask an administrator")
+    }
+
     /// The broker in this process is gone.
     pub(super) fn stopped() -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "the broker has stopped")
@@ -63,12 +68,15 @@ impl ApiError {
         Self::new(StatusCode::INSUFFICIENT_STORAGE, reason)
     }
 
-    /// The cluster failed a request with `code`. A denial by its ACLs is the caller's error.
+    /// The cluster failed a request with `code`. An invalid name, or a denial by its ACLs, is the caller's error.
     pub(super) fn of_cluster(code: Option<ErrorCode>, error: &dyn std::error::Error) -> Self {
         let resource = match code {
             Some(ErrorCode::TopicAuthorizationFailed) => "topic",
             Some(ErrorCode::GroupAuthorizationFailed) => "group",
             Some(ErrorCode::ClusterAuthorizationFailed) => "cluster",
+            Some(ErrorCode::InvalidTopicException) => {
+                return Self::bad("the topic name is invalid; use up to 249 of the characters a-z A-Z 0-9 . _ -");
+            }
             _ => return Self::upstream(error),
         };
         let reason = format!("the ACLs of the {resource} do not allow this; ask an administrator for the permission");

@@ -14,6 +14,7 @@ mod cluster;
 mod connectors;
 mod dead_letters;
 mod decoder;
+mod dismiss;
 mod error;
 mod filter;
 mod groups;
@@ -64,6 +65,7 @@ type Route = (&'static str, Role, fn() -> MethodRouter<Api>);
 
 const ROUTES: &[Route] = &[
     ("/api/overview", Role::User, || get(overview::overview)),
+    ("/api/dismiss", Role::Operator, || post(dismiss::dismiss)),
     ("/api/history", Role::Monitor, || get(overview::history)),
     ("/api/topics", Role::User, || get(topics::list)),
     ("/api/topic", Role::User, || get(topics::describe)),
@@ -82,16 +84,16 @@ const ROUTES: &[Route] = &[
     ("/api/acls", Role::Monitor, || get(access::acls)),
     ("/api/connectors", Role::Monitor, || get(connectors::list)),
     ("/api/connector", Role::Monitor, || get(connectors::describe)),
-    ("/api/connector/pause", Role::Administrator, || post(connectors::pause)),
-    ("/api/connector/resume", Role::Administrator, || post(connectors::resume)),
+    ("/api/connector/pause", Role::Operator, || post(connectors::pause)),
+    ("/api/connector/resume", Role::Operator, || post(connectors::resume)),
     ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
     ("/api/dead-letters", Role::User, || get(dead_letters::list)),
-    ("/api/dead-letters/dismiss", Role::Administrator, || post(dead_letters::dismiss)),
-    ("/api/dead-letters/replay", Role::Administrator, || post(dead_letters::replay)),
+    ("/api/dead-letters/dismiss", Role::Operator, || post(dead_letters::dismiss)),
+    ("/api/dead-letters/replay", Role::Operator, || post(dead_letters::replay)),
     ("/api/subscriptions", Role::Monitor, || get(subscriptions::list)),
     ("/api/subscription", Role::Monitor, || get(subscriptions::describe)),
-    ("/api/subscription/retry", Role::Administrator, || post(subscriptions::retry)),
-    ("/api/subscription/discard", Role::Administrator, || post(subscriptions::discard)),
+    ("/api/subscription/retry", Role::Operator, || post(subscriptions::retry)),
+    ("/api/subscription/discard", Role::Operator, || post(subscriptions::discard)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),
     ("/api/traces", Role::Administrator, || get(traces::list)),

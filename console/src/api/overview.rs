@@ -35,23 +35,24 @@ pub(super) async fn overview(
             seen["healedRanges"] = broker.healed_ranges().into();
             Some(seen)
         });
-        (broker, process::look().filter(|_| is_monitor), watched)
+        (broker, process::look().filter(|_| is_monitor), crate::problems::shown(&watched), watched)
     });
-    let (broker, process, watched) = looked.await?;
+    let (broker, process, problems, watched) = looked.await?;
     let readiness = health::readiness(&watched, (!is_monitor).then_some(Part::Broker));
     let connectors = if is_monitor { watched.connectors() } else { Vec::new() };
     let has_sagas = api.config.sagas_url.is_some() || watched.sagas_url().is_some();
     let user = watched.viewer().user().map(|user| {
-        json!({ "name": user.name, "isMonitor": is_monitor, "isAdministrator": watched.permits(Role::Administrator) })
+        json!({ "name": user.name, "isMonitor": is_monitor, "isAdministrator": watched.permits(Role::Operator) })
     });
     Ok(Json(json!({
         "user": user,
         "version": env!("CARGO_PKG_VERSION"),
         "nowMs": now_ms(),
         "readiness": readiness,
+        "problems": problems,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
-        "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
-        "hasSagas": has_sagas && watched.permits(Role::Administrator),
+        "hasTraces": watched.traces().is_some() && watched.permits(Role::Operator),
+        "hasSagas": has_sagas && watched.permits(Role::Operator),
         "hasUsers": is_monitor && (watched.is_secured() || watched.viewer().user().is_some()),
         "leaderHost": watched.replica_set().and_then(|set| leader_host(&set.status())),
         "hasReplicaSet": is_monitor && watched.replica_set().is_some(),

@@ -145,7 +145,11 @@ impl Preview {
             let long = key.whole()?.try_into().map(i64::from_be_bytes).ok();
             long.or(key.whole()?.try_into().map(|bytes| i32::from_be_bytes(bytes).into()).ok())
         });
-        self.plain_key().is_some_and(|own| own == plain) || number.is_some_and(|number| plain.parse() == Ok(number))
+        // A key with a control character is shown in hexadecimal, but is also found by its text.
+        let text = self.key.as_ref().and_then(|key| str::from_utf8(key.whole()?).ok());
+        text == Some(plain)
+            || self.plain_key().is_some_and(|own| own == plain)
+            || number.is_some_and(|number| plain.parse() == Ok(number))
     }
 
     /// The kept part of the value, decoded if possible.
@@ -251,7 +255,7 @@ fn bytes(prefix: &[u8], length: usize, bytes_max: usize) -> Value {
     field
 }
 
-/// The text that bytes are; of cut ones what is whole. Control characters make it something else.
+/// The text that bytes are; of cut ones what is whole. Control characters make it binary, except in JSON.
 fn text(shown: &[u8], is_cut: bool) -> Option<&str> {
     let text = match std::str::from_utf8(shown) {
         Ok(text) => text,
@@ -261,7 +265,8 @@ fn text(shown: &[u8], is_cut: bool) -> Option<&str> {
         Err(_) => return None,
     };
     let is_plain = |character: char| !character.is_control() || matches!(character, '\n' | '\r' | '\t');
-    text.chars().all(is_plain).then_some(text)
+    let is_json = ["{\"", "[\"", "[{"].iter().any(|start| text.starts_with(start));
+    (is_json || text.chars().all(is_plain)).then_some(text)
 }
 
 fn hex(bytes: &[u8]) -> String {

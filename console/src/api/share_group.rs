@@ -13,6 +13,9 @@ use super::rows::{Rows, respond};
 use super::{Api, Page};
 use crate::memory::Reservation;
 
+/// A stored group id has a 16-bit length.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Selected {
@@ -28,6 +31,9 @@ pub(super) async fn describe(
     Extension(memory): Extension<Reservation>,
     Query(Selected { name, omit_configs }): Query<Selected>,
 ) -> Result<Response, ApiError> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX {
+        return Err(ApiError::bad(format!("the group name is invalid; use 1 to {NAME_BYTES_MAX} bytes")));
+    }
     let admin = api.cluster.for_leader().await?.admin();
     let settings = if omit_configs { Ok(Vec::new()) } else { admin.group_settings(&name).await };
     let settings = match settings {

@@ -1,13 +1,12 @@
 //! Subscriptions: their state, their failing events, and the retry and discard of those events.
 //!
-//! Reads use the subscription's own snapshot, so they never query its database. Only administrators see the topics and
+//! Reads use the subscription's own snapshot, so they never query its database. Only operators see the topics and
 //! the events, whose keys and errors are users' data.
 
 use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
-use pillion_cdc::internal::subscription::{self, Queue, Selection, SubscriptionState};
-use pillion_trace_context::redact;
+use pillion_cdc::internal::subscription::{self, Queue, Selection, SubscriptionConfig, SubscriptionState};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -44,15 +43,18 @@ pub(super) async fn describe(
 ) -> Result<Response, ApiError> {
     let found = find(&api, &named.name)?;
     let mut document = json!(summary(&found, &api.watched));
-    if !api.watched.permits(Role::Administrator) {
+    if !api.watched.permits(Role::Operator) {
         return Ok(respond(document, []));
     }
-    let snapshot = found.status.snapshot();
-    let queue = snapshot.queue.unwrap_or_default();
-    document["topics"] = json!(found.config.topics);
+    let (snapshot, denied) = (found.status.snapshot(), api.watched.viewer().denied());
+    let is_shown = |topic: &&String| !denied.hides(Some(topic));
+    let mut queue = snapshot.queue.unwrap_or_default();
+    queue.failing_events.retain(|event| is_shown(&&event.topic));
+    document["hasDeniedTopics"] = json!(denied.hides(None));
+    document["topics"] = json!(Vec::from_iter(found.config.topics.iter().filter(is_shown)));
     document["topicsPattern"] = json!(found.config.pattern);
-    document["missingTopics"] = json!(snapshot.missing_topics);
-    document["oldest"] = json!(queue.oldest);
+    document["missingTopics"] = json!(Vec::from_iter(snapshot.missing_topics.iter().filter(is_shown)));
+    document["oldest"] = json!(queue.oldest.filter(|event| is_shown(&&event.topic)));
     let events = Rows::new(memory.bytes() / 4).filled(queue.failing_events.iter().map(|event| json!(event)));
     Ok(respond(document, [("failingEvents", events)]))
 }
@@ -60,14 +62,18 @@ pub(super) async fn describe(
 /// Handles `POST /api/subscription/retry`. Without `seq`, it retries all failing events.
 pub(super) async fn retry(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let selection = change.seq.map_or(Selection::Failing, |seq| Selection::Events(vec![seq]));
-    let retried = subscription::retry(&find(&api, &change.name)?.config, &selection, 0).await;
+    let config = find(&api, &change.name)?.config;
+    let selection = authorize(&api, &config, selection).await?;
+    let retried = subscription::retry(&config, &selection, 0).await;
     Ok(Json(json!({ "count": retried.map_err(|error| ApiError::upstream(&error))?.count })))
 }
 
 /// Handles `POST /api/subscription/discard`.
 pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let seq = change.seq.ok_or_else(|| ApiError::bad("name the event to discard with seq"))?;
-    let discarded = subscription::discard(&find(&api, &change.name)?.config, &Selection::Events(vec![seq]), 1).await;
+    let config = find(&api, &change.name)?.config;
+    let selection = authorize(&api, &config, Selection::Events(vec![seq])).await?;
+    let discarded = subscription::discard(&config, &selection, 1).await;
     let discarded = discarded.map_err(|error| ApiError::upstream(&error))?;
     for event in &discarded.events {
         let (topic, partition, offset) = (&event.topic, event.partition, event.offset);
@@ -81,6 +87,20 @@ pub(super) fn summaries(watched: &Watched) -> Vec<Subscription> {
     watched.subscriptions().iter().filter(|_| watched.permits(Role::Monitor)).map(|one| summary(one, watched)).collect()
 }
 
+/// Refuses a selection that has an event of a denied topic.
+async fn authorize(api: &Api, config: &SubscriptionConfig, selection: Selection) -> Result<Selection, ApiError> {
+    let denied = api.watched.viewer().denied();
+    if !denied.hides(None) {
+        return Ok(selection);
+    }
+    let topics = subscription::topics_of(config, &selection).await.map_err(|error| ApiError::upstream(&error))?;
+    if topics.iter().any(|topic| denied.hides(Some(topic))) {
+        return Err(ApiError::denied_topic());
+    }
+    // An event that arrives from now on has not been checked.
+    Ok(if topics.is_empty() { Selection::Events(Vec::new()) } else { selection })
+}
+
 fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiError> {
     let found = api.watched.subscriptions().into_iter().find(|one| one.config.name == name);
     found.ok_or_else(|| ApiError::missing("the subscription does not exist"))
@@ -89,7 +109,7 @@ fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiError> {
 fn summary(WatchedSubscription { config, status }: &WatchedSubscription, watched: &Watched) -> Subscription {
     let snapshot = status.snapshot();
     let (state, queue) = (snapshot.state.name(), snapshot.queue.as_ref());
-    let stopped = snapshot.error.as_deref().map(|error| format!("delivery is {state}: {}", redact::text(error)));
+    let stopped = snapshot.error.as_deref().map(|error| format!("delivery is {state}: {}", watched.shown_error(error)));
     // Pending events alone are no problem, even in a full table: the subscription of `pillion dev` may have no worker.
     let failing = queue.filter(|queue| queue.failing > 0).map(|queue| failures(queue, snapshot.state, watched));
     Subscription {

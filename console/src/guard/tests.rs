@@ -6,7 +6,9 @@ fn with(hosts: AllowedHosts, allow_writes: bool) -> Guard {
 
 fn check(guard: &Guard, method: Method, headers: &[(&'static str, &'static str)]) -> u16 {
     let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-    guard.check(&method, "/api/topic/delete", &headers.collect()).map_or_else(|(status, _)| status.as_u16(), |()| 200)
+    guard
+        .check(&method, "/api/topic/delete", &headers.collect(), true)
+        .map_or_else(|(status, _)| status.as_u16(), |()| 200)
 }
 
 #[test]
@@ -81,4 +83,16 @@ fn a_path_that_nobody_listed_needs_an_administrator() {
     for path in ["/api/new", "/api/topics/", "//api/traces", "/debug", "/api/login/"] {
         assert_eq!(required_role(path), Role::Administrator, "{path}");
     }
+}
+
+#[test]
+fn a_read_only_console_lets_only_a_local_command_dismiss_a_loss() {
+    let guard = with(AllowedHosts::Any, false);
+    let mut headers = HeaderMap::new();
+    headers.insert(HOST, HeaderValue::from_static("localhost:1"));
+    headers.insert(WRITE_HEADER, HeaderValue::from_static("1"));
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, true).is_ok());
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, false).is_err());
+    headers.insert(ORIGIN, HeaderValue::from_static("http://localhost:1"));
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, true).is_err());
 }

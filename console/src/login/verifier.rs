@@ -3,10 +3,15 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_client::{Client, ClientConfig, ClientError, ClientOptions, ErrorCode, SecurityConfig};
+use pillion_broker::internal::DeniedTopics;
+use pillion_client::{
+    AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Client, ClientConfig, ClientError,
+    ClientOptions, ErrorCode, SecurityConfig,
+};
 use pillion_trace_context::{causes, redact};
 use ring::hmac;
 use ring::rand::SystemRandom;
@@ -31,9 +36,21 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const ALTER: i32 = 1 << 7;
 const DESCRIBE: i32 = 1 << 8;
 
+#[derive(Clone)]
+struct Rights {
+    role: Role,
+    denied: Arc<DeniedTopics>,
+}
+
+impl Rights {
+    fn new(may_describe: bool, may_alter: bool, denied: DeniedTopics) -> Self {
+        Self { role: Role::of(may_describe, may_alter, &denied), denied: Arc::new(denied) }
+    }
+}
+
 struct Accepted {
     id: UserId,
-    role: Role,
+    rights: Rights,
     at: Instant,
     /// The version of the broker's credentials before the check.
     version: Option<u64>,
@@ -62,10 +79,10 @@ impl Verifier {
         let Credentials { username, password } = credentials;
         let id = self.id(credentials, host).ok_or(LoginError::Unavailable)?;
         let cluster = self.watched.cluster_as(username, password, host).ok_or(LoginError::Unavailable)?;
-        let role = match self.accepted_role(&id) {
-            Some(role) => role,
+        let rights = match self.accepted_rights(&id) {
+            Some(rights) => rights,
             None => {
-                let check = self.check(id, cluster.bootstrap_servers, cluster.security.clone());
+                let check = self.check(id, username, cluster.bootstrap_servers, cluster.security.clone());
                 tokio::time::timeout(TIMEOUT, check)
                     .await
                     .unwrap_or_else(|_| Err(unavailable("the check timed out")))?
@@ -73,8 +90,10 @@ impl Verifier {
         };
         // The broker of this process reports changed ACLs at once.
         let own = self.watched.broker().map(|broker| broker.for_user(username, host));
-        let role = own.map_or(role, |own| Role::of(own.may_describe_cluster(), own.may_alter_cluster()));
-        Ok(User { id, name: username.clone(), host, role, security: cluster.security })
+        let Rights { role, denied } = own.map_or(rights, |own| {
+            Rights::new(own.may_describe_cluster(), own.may_alter_cluster(), DeniedTopics::of(&own))
+        });
+        Ok(User { id, name: username.clone(), host, role, denied, security: cluster.security })
     }
 
     /// Makes the next [`Verifier::verify`] of these credentials ask the cluster.
@@ -91,17 +110,23 @@ impl Verifier {
         pillion_broker::internal::credentials_version(&self.watched.broker()?)
     }
 
-    fn accepted_role(&self, id: &UserId) -> Option<Role> {
+    fn accepted_rights(&self, id: &UserId) -> Option<Rights> {
         let version = self.credentials_version();
         let mut accepted = self.accepted.lock();
         accepted.retain(|accepted| accepted.at.elapsed() < VALIDITY && accepted.version == version);
-        accepted.iter().find(|accepted| accepted.id == *id).map(|accepted| accepted.role)
+        accepted.iter().find(|accepted| accepted.id == *id).map(|accepted| accepted.rights.clone())
     }
 
-    async fn check(&self, id: UserId, servers: Vec<String>, security: SecurityConfig) -> Result<Role, LoginError> {
+    async fn check(
+        &self,
+        id: UserId,
+        name: &str,
+        servers: Vec<String>,
+        security: SecurityConfig,
+    ) -> Result<Rights, LoginError> {
         let _place = self.checks.acquire().await;
-        if let Some(role) = self.accepted_role(&id) {
-            return Ok(role);
+        if let Some(rights) = self.accepted_rights(&id) {
+            return Ok(rights);
         }
         let version = self.credentials_version();
         let client = connect(servers, security).await.map_err(|error| match error.error_code() {
@@ -109,16 +134,45 @@ impl Verifier {
             _ => unavailable(&causes::text(&error)),
         })?;
         let operations = client.admin().cluster_operations().await;
+        let needs_acls =
+            !self.watched.has_broker() && operations.as_ref().is_ok_and(|bits| bits & (DESCRIBE | ALTER) != 0);
+        let denied = if needs_acls { denied_topics(&client, name).await } else { DeniedTopics::default() };
         client.shutdown().await;
         let operations = operations.map_err(|error| unavailable(&causes::text(&error)))?;
-        let role = Role::of(operations & DESCRIBE != 0, operations & ALTER != 0);
+        let rights = Rights::new(operations & DESCRIBE != 0, operations & ALTER != 0, denied);
         let mut accepted = self.accepted.lock();
         if accepted.len() == ACCEPTED_MAX {
             accepted.pop_front();
         }
-        accepted.push_back(Accepted { id, role, at: Instant::now(), version });
-        Ok(role)
+        accepted.push_back(Accepted { id, rights: rights.clone(), at: Instant::now(), version });
+        Ok(rights)
     }
+}
+
+/// Reads a user's denials from another process's cluster. That sees the console's address, so those of any host count.
+async fn denied_topics(client: &Client, name: &str) -> DeniedTopics {
+    let (mut denied, mut filter) = (DeniedTopics::default(), AclFilter::default());
+    filter.permission = Some(AclPermission::Deny);
+    for user in [name, "*"] {
+        filter.principal = Some(format!("User:{user}"));
+        let acls = client.admin().describe_acls(&filter).await.unwrap_or_else(|error| {
+            if !matches!(error.error_code(), Some(ErrorCode::SecurityDisabled | ErrorCode::UnsupportedVersion)) {
+                tracing::warn!(user = name, %error, "the console cannot read a user's ACLs, so it assumes a denial");
+                denied.reading.push("*".to_owned());
+            }
+            Vec::new()
+        });
+        for acl in acls.into_iter().filter(|acl| acl.resource.resource_type == AclResourceType::Topic) {
+            let pattern =
+                acl.resource.name + if acl.resource.pattern_type == AclPatternType::Prefixed { "*" } else { "" };
+            match acl.operation {
+                AclOperation::All | AclOperation::Read | AclOperation::Describe => denied.reading.push(pattern),
+                AclOperation::Write => denied.writing.push(pattern),
+                _ => {}
+            }
+        }
+    }
+    denied
 }
 
 async fn connect(bootstrap_servers: Vec<String>, security: SecurityConfig) -> Result<Client, ClientError> {

@@ -23,15 +23,15 @@ pub(crate) fn state_name(state: State) -> &'static str {
 
 /// A connector has a series only while its count is known.
 pub(super) fn write_open_letters(exposition: &mut Exposition, watched: &Watched) {
-    let (connectors, counts) = (watched.connectors(), watched.open_letters());
+    let connectors = watched.connectors();
     if connectors.is_empty() {
         return;
     }
-    let help = "Letters in the connector's dead-letter topic that are neither replayed nor dismissed.";
+    let help = "The connector's dead letters that are neither replayed nor dismissed.";
     let mut family = exposition.family(Kind::Gauge, "pillion_connector_open_dead_letters", help);
     for connector in &connectors {
-        if let Some(count) = counts.get(&connector.config.dead_letter_topic) {
-            family.series(&[("connector", &connector.name)], *count as f64);
+        if let Some(count) = watched.open_letters(&connector.name) {
+            family.series(&[("connector", &connector.name)], count as f64);
         }
     }
 }

@@ -9,6 +9,7 @@ mod captured_tables;
 mod connectors;
 mod groups;
 pub(crate) mod kafka_exporter;
+mod problems;
 mod process;
 mod replica_set;
 mod schedule;
@@ -107,6 +108,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         "Log lines that were dropped because standard error did not accept them.",
         dropped_log_lines(),
     );
+    problems::write(&mut exposition, watched);
     let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
     if let Some((seen, details)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);

@@ -1,6 +1,8 @@
 //! Who is answered, and who is not.
 
-use crate::scene::{Scene, connector, console, get, post, request};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::scene::{PATIENCE, Scene, connector, console, get, post, request};
 
 #[tokio::test]
 async fn it_answers_before_there_is_anything_to_look_at() {
@@ -101,5 +103,31 @@ async fn idle_connections_keep_no_probe_out() {
     }
     let answer = tokio::time::timeout(crate::scene::PATIENCE, get(&console, "/healthz")).await;
     assert_eq!(answer.expect("it is answered before idle connections time out").status, 200);
+    console.stop().await;
+}
+
+#[tokio::test]
+async fn an_invalid_name_is_the_callers_error() {
+    let scene = Scene::new(&[]).await;
+    for route in ["dead-letters?topic", "messages?topic", "topic?name"] {
+        for name in ["a%20b".to_owned(), "a".repeat(250)] {
+            assert_eq!(scene.get(&format!("/api/{route}={name}")).await.status, 400, "{route}={name}");
+        }
+    }
+    assert_eq!(scene.get("/api/share-group?name=").await.status, 400);
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_refusal_that_leaves_the_body_unread_announces_the_close() {
+    let console = console(&[]).await;
+    let mut stream = tokio::net::TcpStream::connect(console.address()).await.unwrap();
+    let requests = "GET /no-such-path HTTP/1.1\r\nhost: localhost\r\n\r\n\
+                    POST /api/messages HTTP/1.1\r\nhost: localhost\r\ncontent-length: 2\r\n\r\n";
+    stream.write_all(requests.as_bytes()).await.unwrap();
+    let mut responses = String::new();
+    tokio::time::timeout(PATIENCE, stream.read_to_string(&mut responses)).await.unwrap().unwrap();
+    let (_, refusal) = responses.split_once("HTTP/1.1 403").unwrap();
+    assert!(refusal.contains("connection: close\r\n"), "{responses}");
     console.stop().await;
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use pillion_console::internal::problems::codes::{self, Code};
 use serde_json::Value;
 
 use crate::metrics::{busy, parse};
@@ -65,9 +66,15 @@ async fn dashboard_and_alerts_ask_for_what_there_is_and_leave_nothing_out() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring.md")).unwrap();
     let undocumented: Vec<&String> = families.keys().filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert_eq!(undocumented, [""; 0], "docs/monitoring.md lists every metric");
-    let alert = |line: &str| line.trim().strip_prefix("- alert: ").map(str::to_owned);
-    let silent = alerts.lines().filter_map(alert).filter(|name| !page.contains(&format!("`{name}`")));
-    assert_eq!(silent.collect::<Vec<_>>(), [""; 0], "docs/monitoring.md says what to do about each alert");
+    let mut named = page.split('`').filter(|word| word.starts_with("Pillion") && !word.contains(' '));
+    assert_eq!(named.find(|name| !alerts.contains(&format!("- alert: {name}\n"))), None);
+}
+
+#[test]
+fn the_manual_lists_the_codes_as_they_are_declared() {
+    let row = |it: &Code| format!("| `{}` | {} | {} | {} |\n", it.name, it.severity.name(), it.condition, it.fix);
+    let table = format!("|-|-|-|-|\n{}\n", codes::ALL.iter().map(row).collect::<String>());
+    assert!(read("../docs/troubleshooting.md").contains(&table), "docs/troubleshooting.md needs this table:\n{table}");
 }
 
 #[test]

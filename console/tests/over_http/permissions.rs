@@ -38,6 +38,7 @@ const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/connector?name=missing", "", 403, 404),
     ("/api/captured-tables", "", 403, 200),
     ("/api/connector/pause", r#"{"name":"shop"}"#, 403, 403),
+    ("/api/dismiss", r#"{"id":"0"}"#, 403, 403),
     ("/api/connector/resume", r#"{"name":"shop"}"#, 403, 403),
     ("/api/dead-letters?topic=hidden-topic", "", 403, 403),
     ("/api/dead-letters/dismiss", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),
@@ -59,7 +60,7 @@ fn every_route_has_a_request_in_the_table() {
     let sources = [include_str!("../../src/api/mod.rs"), include_str!("../../src/server.rs")];
     let routes = sources.iter().flat_map(|source| source.split('"')).filter(|text| text.starts_with('/'));
     let routes: BTreeSet<&str> =
-        routes.filter(|path| !path.contains(' ') && !["/healthz", "/readyz"].contains(path)).collect();
+        routes.filter(|path| !path.contains(' ') && !["/healthz", "/readyz", "/problemz"].contains(path)).collect();
     assert_eq!(routes, REQUESTS.iter().filter_map(|(path, ..)| path.split('?').next()).collect());
 }
 

@@ -10,7 +10,7 @@ use pillion_client::{
     Client, ClientConfig, CommittedOffset, GroupMetadata, Header, NewTopic, ProducerConfig, ProducerRecord,
     SecurityConfig,
 };
-use pillion_console::internal::{subscription_started, update_backups};
+use pillion_console::internal::{Backups, show_backups, subscription_started};
 use pillion_console::{Cluster, Console, ConsoleConfig, WatchedConnector};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -152,7 +152,8 @@ pub(crate) fn add_subscription(console: &Console) {
         SubscriptionConfig::new("shop", "postgresql://shop:hidden-secret@127.0.0.1:1/shop".parse().unwrap());
     config.set("topics", "hidden-topic").unwrap();
     subscription_started(console.watched(), Arc::new(config), SubscriptionStatus::default());
-    update_backups(console.watched(), |backups| backups.destination = Some("s3://bucket/shop".to_owned()));
+    let backups = Backups { destination: Some("s3://bucket/shop".to_owned()), ..Backups::default() };
+    show_backups(console.watched(), tokio::sync::watch::channel(backups).1);
 }
 
 /// A connector that does nothing.

@@ -21,14 +21,27 @@ connectors: {}
 #   connector.order.auto.init: true
 #   listener.security.protocol.map: CLIENT:SASL_SSL
 settings:
-  # on.error: dead-letter # recommended; otherwise a row that cannot be published fails its connector, and later rows wait
+  # For a new release, add the settings of deploy/helm/unattended.yaml.
   on.failure: pause # a failed connector is reported and retried, while the broker keeps running
 
 # More environment variables, in Kubernetes' format, such as PILLION_SASL_SCRAM_USERS or OTEL_EXPORTER_OTLP_ENDPOINT.
 env: []
 
+# An existing Secret whose key `pgpass` has lines of HOST:PORT:DATABASE:USER:PASSWORD, for database URLs without a
+# password. Unlike a password in a URL, these can be rotated without a restart.
+passwordSecret: ""
+
 # An existing Secret to mount at /etc/pillion-tls, for the ssl.* settings.
 tlsSecret: ""
+
+# Backups are taken if `url` or `claim` is set. Give each release its own.
+backup:
+  url: "" # such as s3://bucket/shop?region=eu-west-1
+  secret: "" # an existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  claim: "" # an existing PersistentVolumeClaim instead of a bucket; ReadWriteMany for a replica set
+  restore: if-empty # or never; a single node restores a lost volume, and a member copies from its peers
+# An existing ServiceAccount, such as one with a role for the bucket.
+serviceAccountName: ""
 
 # Each pod's volume. Kubernetes does not allow changes to these after the installation.
 storage:

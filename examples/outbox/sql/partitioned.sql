@@ -6,7 +6,7 @@ CREATE TABLE outbox (
     type               varchar(255) NOT NULL,
     payload            jsonb,
     tracingspancontext text,
-    created_at         timestamptz  NOT NULL DEFAULT now(),
+    created_at         timestamptz  NOT NULL DEFAULT clock_timestamp(),
     PRIMARY KEY (id, created_at)
 ) PARTITION BY RANGE (created_at);
 CREATE TABLE outbox_2026_11 PARTITION OF outbox FOR VALUES FROM ('2026-11-01') TO ('2026-12-01');

@@ -30,5 +30,5 @@ class Outbox(Base):
     type: Mapped[str] = mapped_column(String(255))
     payload: Mapped[dict[str, Any] | None] = mapped_column(JSONB(none_as_null=True))
     tracingspancontext: Mapped[str | None] = mapped_column(Text, default=trace_context)
-    created_at: Mapped[datetime] = mapped_column(DateTime(timezone=True), server_default=func.now())
+    created_at: Mapped[datetime] = mapped_column(DateTime(timezone=True), server_default=func.clock_timestamp())
     # endregion

@@ -52,6 +52,7 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
             _ if index % 2 == 0 => part.to_owned(),
             Some(suffix) => format!("{schema}.\"{name}{suffix}\""),
             None if part == "sequence" => format!("'{schema}.\"{name}_seq_seq\"'"),
+            None if part.ends_with("revision") => "2".to_owned(),
             None if part.starts_with("index") => format!("\"{name}_{part}\""),
             None if ["comment", "channel"].contains(&part) => format!("'{name}'"),
             None => format!("{{{part}}}"),

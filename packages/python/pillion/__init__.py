@@ -60,7 +60,8 @@ class Broker:
     ) -> None:
         command = [str(executable()), "dev" if postgres else "broker", "--listen=127.0.0.1:0", *args]
         for key, value in {**_DEFAULTS, **(settings or {})}.items():
-            command.append(f"--set={key}={str(value).lower() if isinstance(value, bool) else value}")
+            text = ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
+            command.append(f"--set={key}={text.lower() if isinstance(value, bool) else text}")
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
         self._final_log = ""
         self._supervisor = subprocess.Popen(

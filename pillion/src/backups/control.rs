@@ -1,7 +1,7 @@
 //! The socket in the data directory through which `pillion backup now` reaches the broker.
 //!
-//! Whoever may use the directory may request a backup, so it needs no setting and no login. A connection is the
-//! request, and the response is one JSON line for each [`Update`].
+//! Whoever may use the directory may request a backup, so it needs no setting and no login. The request is one
+//! byte, which is 1 for `--start-over`, and the response is one JSON line for each [`Update`].
 
 use std::fs::File;
 use std::io;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use pillion_backup::Progress;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -46,7 +46,21 @@ pub(super) enum Update {
     Failed(String),
 }
 
-pub(super) type Request = watch::Sender<Update>;
+/// The occasion of a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Periodic,
+    Manual,
+    /// A manual one that accepts the loss of the earlier backups.
+    StartOver,
+    /// At a clean stop, after the connectors have stopped.
+    Last,
+}
+
+pub(super) struct Request {
+    pub(super) kind: Kind,
+    pub(super) updates: watch::Sender<Update>,
+}
 
 /// Binds or connects. On Linux, a long path is shortened through a descriptor of the directory.
 fn at_socket<T>(directory: &Path, open: fn(PathBuf) -> io::Result<T>) -> io::Result<T> {
@@ -59,14 +73,14 @@ fn at_socket<T>(directory: &Path, open: fn(PathBuf) -> io::Result<T>) -> io::Res
 }
 
 /// Accepts requests. The caller holds the directory's lock, so an existing socket is a killed process's.
-pub(super) fn listen(directory: &Path, tasks: &mut JoinSet<()>) -> mpsc::Receiver<Request> {
+pub(super) fn listen(directory: &Path, tasks: &mut JoinSet<()>) -> (mpsc::Sender<Request>, mpsc::Receiver<Request>) {
     let (requests, receiver) = mpsc::channel(CLIENTS_MAX);
     let _ = std::fs::remove_file(directory.join(SOCKET));
     match at_socket(directory, UnixListener::bind) {
-        Ok(listener) => drop(tasks.spawn(accept(listener, SocketFile(directory.join(SOCKET)), requests))),
+        Ok(listener) => drop(tasks.spawn(accept(listener, SocketFile(directory.join(SOCKET)), requests.clone()))),
         Err(error) => tracing::warn!(%error, "cannot create {SOCKET}, so `pillion backup now` is not available"),
     }
-    receiver
+    (requests, receiver)
 }
 
 struct SocketFile(PathBuf);
@@ -92,7 +106,9 @@ async fn accept(listener: UnixListener, _file: SocketFile, requests: mpsc::Sende
 
 async fn respond(mut client: UnixStream, requests: mpsc::Sender<Request>) -> Result<()> {
     let (request, mut updates) = watch::channel(Update::Progress(0, 0));
-    requests.send(request).await?;
+    // Release 0.2.0 sends nothing.
+    let starts_over = matches!(timeout(5 * HEARTBEAT, client.read_u8()).await, Ok(Ok(1)));
+    requests.send(Request { kind: if starts_over { Kind::StartOver } else { Kind::Manual }, updates: request }).await?;
     loop {
         // This fails once the last update has been sent.
         timeout(HEARTBEAT, updates.changed()).await.unwrap_or(Ok(()))?;
@@ -102,7 +118,7 @@ async fn respond(mut client: UnixStream, requests: mpsc::Sender<Request>) -> Res
 }
 
 /// Asks the broker of this data directory for a backup, and waits for it.
-pub(crate) async fn request(directory: &Path, progress: Progress<'_>) -> Result<Taken> {
+pub(crate) async fn request(directory: &Path, starts_over: bool, progress: Progress<'_>) -> Result<Taken> {
     let socket = match at_socket(directory, std::os::unix::net::UnixStream::connect) {
         Ok(socket) => socket,
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -115,6 +131,7 @@ pub(crate) async fn request(directory: &Path, progress: Progress<'_>) -> Result<
             directory.display()
         ),
     };
+    io::Write::write_all(&mut &socket, &[starts_over.into()])?;
     socket.set_nonblocking(true)?;
     let mut lines = BufReader::new(UnixStream::from_std(socket)?).lines();
     loop {

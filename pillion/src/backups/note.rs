@@ -1,7 +1,7 @@
 //! The backups' entry in the broker's catalogue, which the members of a replica set share.
 
 use anyhow::Result;
-use pillion_backup::now_ms;
+use pillion_backup::{Ancestor, now_ms};
 use pillion_broker::internal::backup::BackupSource;
 use pillion_cdc::internal::backup::SlotCopy;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,10 @@ pub(super) struct Note {
     pub(super) began_ms: i64,
     /// The copies of the backup that was restored. They serve this history until it has its own.
     pub(super) inherited: Vec<SlotCopy>,
+    /// `None` if release 0.2.0 began this history.
+    pub(super) ancestors: Option<Vec<Ancestor>>,
+    /// The destination that has its parent.
+    pub(super) restored_from: Option<String>,
 }
 
 impl Note {
@@ -26,6 +30,8 @@ impl Note {
             stored: None,
             began_ms: now_ms(),
             inherited,
+            ancestors: Some(Vec::new()),
+            restored_from: None,
         }
     }
 

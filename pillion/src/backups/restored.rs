@@ -5,28 +5,88 @@ use std::fs::File;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
+use pillion_backup::{Ancestor, BackupError, Entry, History, Manifest, Progress, Store};
 use pillion_broker::RunningBroker;
-use pillion_broker::internal::backup::source;
+use pillion_broker::internal::backup::{Restore, source};
 use pillion_cdc::internal::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
 use serde::{Deserialize, Serialize};
 
-use super::OwnConnector;
+use super::empty;
 use super::note::Note;
+use crate::config::Connector;
+use crate::own_broker;
 
 const FILE: &str = "restored.json";
+const PARTIAL_FILE: &str = "restored.tmp";
 
 pub(crate) const ON_HOLD: &str = "the data directory was restored from a backup, so connectors, scheduled events, \
     subscriptions and backups are stopped. If it replaces the original, start once with --resume-after-restore";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Restored {
-    pub(crate) history: String,
-    pub(crate) number: u64,
-    pub(crate) slots: Vec<SlotCopy>,
+    history: String,
+    number: u64,
+    slots: Vec<SlotCopy>,
+    #[serde(default)]
+    connectors: Vec<String>,
+    #[serde(default)]
+    ancestors: Vec<Ancestor>,
+    url: Option<String>,
+    /// Set while only `backup.restore` has used the directory, so that no client has written to it.
+    #[serde(default)]
+    pub(crate) is_automatic: bool,
+}
+
+/// A backup to restore, among all histories of its destination.
+pub(crate) struct Chosen<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) all: &'a [History],
+    pub(crate) history: &'a History,
+    pub(crate) entry: &'a Entry,
+    pub(crate) manifest: &'a Manifest,
+    pub(crate) is_automatic: bool,
+}
+
+impl Chosen<'_> {
+    /// Writes the backup and its mark. The writes block the calling thread.
+    pub(crate) async fn restore(self, directory: &Path, progress: Progress<'_>) -> Result<()> {
+        let Self { store, all, history, entry, manifest, is_automatic } = self;
+        let header = &manifest.header;
+        let mark = Restored {
+            history: entry.history.clone(),
+            number: entry.number,
+            slots: serde_json::from_value(header.slots.clone().into())?,
+            connectors: header.connectors.clone(),
+            ancestors: history.line(all),
+            url: Some(store.destination().to_string()),
+            is_automatic,
+        };
+        // Running clients may know the epoch of any later backup, also of one after an earlier restore.
+        let mut leader_epoch = header.leader_epoch;
+        for newest in all.iter().filter_map(|history| history.backups.last()) {
+            let related = newest.header(store).await.ok().filter(|it| it.cluster_id == header.cluster_id);
+            leader_epoch = leader_epoch.max(related.map_or(0, |it| it.leader_epoch));
+        }
+        let mut target = match Restored::read(directory).ok().flatten() {
+            Some(earlier) if earlier.is_automatic && !Restore::is_vacant(directory) => {
+                Restore::discard(directory).and_then(|()| Restore::begin(directory))
+            }
+            Some(earlier) if earlier.is_of(entry) && manifest.is_whole() => Restore::begin_again(directory),
+            _ => Restore::begin(directory),
+        }?;
+        mark.write(directory)?;
+        pillion_backup::restore(store, entry, manifest, directory, &mut target, progress).await?;
+        empty::unmark(directory)?;
+        Ok(target.finish(&header.cluster_id, leader_epoch)?)
+    }
 }
 
 impl Restored {
+    pub(super) fn is_of(&self, entry: &Entry) -> bool {
+        self.history == entry.history && self.number == entry.number
+    }
+
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>> {
         let path = directory.join(FILE);
         let read = match std::fs::read(&path) {
@@ -37,21 +97,30 @@ impl Restored {
         read.map(Some).with_context(|| format!("cannot read {}", path.display()))
     }
 
-    pub(crate) fn write(&self, directory: &Path) -> Result<()> {
-        let mut file = File::create(directory.join(FILE))?;
+    pub(super) fn write(&self, directory: &Path) -> Result<()> {
+        let mut file = File::create(directory.join(PARTIAL_FILE))?;
         file.write_all(&serde_json::to_vec(self)?)?;
         file.sync_all()?;
+        std::fs::rename(directory.join(PARTIAL_FILE), directory.join(FILE))?;
         Ok(File::open(directory)?.sync_all()?)
     }
 
     /// Rewinds the connectors' slots, begins a new history and removes the mark. It can be repeated after a crash.
-    pub(super) async fn resume(
-        self,
-        broker: &RunningBroker,
-        directory: &Path,
-        connectors: &[OwnConnector],
-    ) -> Result<()> {
-        let unclaimed = self.slots.iter().find(|copy| connectors.iter().all(|(_, config)| config.slot != copy.slot));
+    pub(super) async fn resume(self, broker: &RunningBroker, directory: &Path, all: &[Connector]) -> Result<()> {
+        let (cluster_id, mut connectors) = (source(broker).preview().await?.cluster_id, Vec::new());
+        for mut connector in all.iter().cloned() {
+            // This broker's public address may lead nowhere until it is ready.
+            let was_own = self.connectors.iter().any(|name| name == connector.name());
+            let config = &mut connector.config;
+            if connector.uses_own_broker
+                || own_broker::cluster_id_of(config).await.map_or(was_own, |id| id == cluster_id)
+            {
+                let access = own_broker::cluster(broker);
+                (config.bootstrap_servers, config.security) = (access.bootstrap_servers, access.security);
+                connectors.push(connector);
+            }
+        }
+        let unclaimed = self.slots.iter().find(|copy| connectors.iter().all(|it| it.config.slot != copy.slot));
         if let Some(SlotCopy { slot, .. }) = unclaimed {
             bail!(
                 "the backup was taken with a connector on slot {slot}, and none is configured; resume with `pillion run` \
@@ -59,23 +128,34 @@ impl Restored {
                 directory.join(FILE).display()
             );
         }
-        for (name, config) in connectors {
+        for (name, config) in connectors.iter().map(|it| (it.name(), &it.config)) {
             match rewind_slot(config, &self.slots).await.with_context(|| format!("cannot resume connector {name}"))? {
                 Rewind::Complete => tracing::info!(connector = name, "the connector continues from the backup"),
                 Rewind::Gap(gap) if config.adopt_slot || !uses_slot(config) => {
                     tracing::warn!(connector = name, "{gap}")
                 }
-                Rewind::Gap(gap) => bail!("cannot resume connector {name} without --adopt-slot: {gap}"),
+                Rewind::Gap(gap) => bail!("cannot resume connector {name}: {gap}"),
             }
         }
-        Note::with_new_history(self.slots).save(&source(broker)).await?;
+        let note =
+            Note { ancestors: Some(self.ancestors), restored_from: self.url, ..Note::with_new_history(self.slots) };
+        note.save(&source(broker)).await?;
         std::fs::remove_file(directory.join(FILE))?;
         File::open(directory)?.sync_all()?;
-        tracing::info!(
-            history = self.history,
-            backup = self.number,
-            "resumed after the restore; remove --resume-after-restore"
-        );
+        let advice = if self.is_automatic { "" } else { "; remove --resume-after-restore" };
+        tracing::info!(history = self.history, backup = self.number, "resumed after the restore{advice}");
         Ok(())
+    }
+}
+
+/// Adds the next step to the error of a damaged manifest.
+pub(crate) fn with_advice(error: BackupError) -> anyhow::Error {
+    match error {
+        BackupError::Missing { .. } | BackupError::Damaged { .. } => {
+            anyhow!(
+                "{error}; find a valid backup with `pillion backup verify --all`, and choose it with `pillion restore --backup`"
+            )
+        }
+        error => error.into(),
     }
 }

@@ -1,22 +1,24 @@
 //! Decides when to back up, and orders the steps of one backup.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
-    BackupConfig, BackupError, Entry, FORMAT_VERSION, Header, History, Progress, Store, Uploader, histories, now_ms,
+    BackupConfig, Entry, FORMAT_VERSION, Header, Heartbeat, History, Pacing, Progress, Reservation, Store, Uploader,
+    expire_ancestors, fork, histories, now_ms,
 };
 use pillion_broker::internal::backup::BackupSource;
 use pillion_cdc::internal::backup::SlotCopy;
-use pillion_console::Watched;
-use pillion_console::internal::update_backups;
-use tokio::sync::mpsc;
+use pillion_cdc::internal::{Backoff, Terms};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::control::{Request, Taken, Update};
+use super::control::{Kind, Request, Taken, Update};
 use super::note::Note;
 use super::slots::Slots;
+use super::{BackupState, Prepared, empty};
 
 const TICK: Duration = Duration::from_millis(100);
 /// The time that a new leader's first backup waits for the connectors, so that it can copy their slots.
@@ -25,123 +27,185 @@ const CONNECTOR_WAIT: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(600);
 /// The least time before a backup that a slot's copy asks for.
 const EARLY_INTERVAL: Duration = Duration::from_secs(20);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Runner {
     config: BackupConfig,
+    directory: PathBuf,
+    heartbeat: Heartbeat,
     store: Store,
     source: BackupSource,
     slots: Arc<Slots>,
-    watched: Watched,
+    state: watch::Sender<BackupState>,
     uploader: Uploader,
+    memory: Reservation,
+    pacing: Pacing,
+    backoff: Backoff,
     /// Set if expiry was skipped, as it always is on a server that lists new objects late.
     owes_expiry: bool,
+    /// The notices about connectors for which the last backup retains no WAL.
+    uncovered: Vec<String>,
 }
 
 impl Runner {
-    pub(super) fn new(
-        config: BackupConfig,
-        store: Store,
-        source: BackupSource,
-        slots: Arc<Slots>,
-        watched: Watched,
-    ) -> Self {
+    pub(super) fn new(prepared: Prepared, store: Store, source: BackupSource, slots: Arc<Slots>) -> Self {
+        let Prepared { config, directory, state, memory, pacing, .. } = prepared;
+        let heartbeat = super::heartbeat(&config);
         let uploader = Uploader::new(store.clone(), String::new());
-        Self { config, store, source, slots, watched, uploader, owes_expiry: false }
-    }
-
-    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
-        loop {
-            while !self.source.is_leader() {
-                while let Ok(request) = requests.try_recv() {
-                    let refusal = "this node is not the leader; run the command on the leader, which `pillion cluster status` names";
-                    request.send_replace(Update::Failed(refusal.to_owned()));
-                }
-                sleep(TICK).await;
-            }
-            let elected = Instant::now();
-            while !self.slots.are_streaming() && elected.elapsed() < CONNECTOR_WAIT {
-                sleep(TICK).await;
-            }
-            self.lead(&mut requests).await;
+        Self {
+            config,
+            directory,
+            heartbeat,
+            store,
+            source,
+            slots,
+            state,
+            uploader,
+            memory,
+            pacing,
+            backoff: Backoff::default(),
+            owes_expiry: false,
+            uncovered: Vec::new(),
         }
     }
 
-    /// Takes backups for as long as this node leads.
-    async fn lead(&mut self, requests: &mut mpsc::Receiver<Request>) {
-        let (mut last, mut delay, mut failures) = (Instant::now(), Duration::ZERO, 0);
-        while self.source.is_leader() {
-            let remaining = delay.saturating_sub(last.elapsed());
-            let request = tokio::select! {
+    pub(super) async fn run(self, terms: Terms, requests: mpsc::Receiver<Request>) {
+        let (heartbeat, store) = (self.heartbeat.clone(), self.store.clone());
+        let beating = async {
+            loop {
+                terms.run(super::keep_beating(heartbeat.clone(), store.clone())).await;
+            }
+        };
+        tokio::join!(self.serve(&terms, requests), beating);
+    }
+
+    async fn serve(mut self, terms: &Terms, mut requests: mpsc::Receiver<Request>) {
+        loop {
+            let mut request = tokio::select! {
                 biased;
+                _ = terms.begun() => None,
                 Some(request) = requests.recv() => Some(request),
-                () = sleep(remaining.min(10 * TICK)) => None,
             };
-            let is_needed_early = failures == 0 && last.elapsed() > EARLY_INTERVAL && self.slots.need_backup();
+            // A member shows as the leader shortly before its term begins, and must not refuse a request then.
+            let (elected, is_ready) = (Instant::now(), || terms.is_leader() && self.slots.are_streaming());
+            while self.source.is_leader() && !is_ready() && elected.elapsed() < CONNECTOR_WAIT {
+                request = request.or_else(|| requests.try_recv().ok());
+                if request.as_ref().is_some_and(|it| it.kind == Kind::Last) {
+                    break;
+                }
+                sleep(TICK).await;
+            }
+            if terms.is_leader() {
+                self.lead(terms, request, &mut requests).await;
+            } else if let Some(request) = request {
+                let refusal =
+                    "this node is not the leader; run the command on the leader, which `pillion cluster status` names";
+                request.updates.send_replace(Update::Failed(refusal.to_owned()));
+            }
+        }
+    }
+
+    /// Takes backups for as long as this node leads. An attempt outlasts the term, so that it reports its result.
+    async fn lead(&mut self, terms: &Terms, mut request: Option<Request>, requests: &mut mpsc::Receiver<Request>) {
+        let (mut last, mut delay, mut has_failed) = (Instant::now(), Duration::ZERO, false);
+        while terms.is_leader() {
+            let remaining = delay.saturating_sub(last.elapsed());
+            tokio::select! {
+                biased;
+                Some(received) = requests.recv(), if request.is_none() => request = Some(received),
+                () = sleep(remaining.min(10 * TICK)) => {}
+            }
+            let is_needed_early = !has_failed && last.elapsed() > EARLY_INTERVAL && self.slots.need_backup();
             if request.is_some() || remaining.is_zero() || is_needed_early {
-                failures = if self.attempt(request).await { 0 } else { (failures + 1).min(16) };
-                let retry_delay = Duration::from_secs(1 << failures).min(RETRY_DELAY_MAX);
-                delay = if failures == 0 { self.config.interval } else { retry_delay.min(self.config.interval) };
-                last = Instant::now();
+                if !has_failed {
+                    self.backoff = Backoff::default();
+                }
+                has_failed = !self.attempt(request.take()).await;
+                (last, delay) = (Instant::now(), self.config.interval);
+                if has_failed {
+                    delay = self.backoff.next_delay(RETRY_DELAY_MIN, RETRY_DELAY_MAX.min(delay));
+                }
             }
         }
     }
 
     /// Takes one backup, expires old ones, reports the result, and returns whether the backup succeeded.
     async fn attempt(&mut self, request: Option<Request>) -> bool {
-        let report = |update| drop(request.as_ref().map(|request| request.send_replace(update)));
-        if self.owes_expiry {
+        let report = |update| drop(request.as_ref().map(|request| request.updates.send_replace(update)));
+        let kind = request.as_ref().map_or(Kind::Periodic, |request| request.kind);
+        if self.owes_expiry && kind != Kind::Last {
             // The one after the backup reports an error that lasts.
             let _ = self.clean_up().await;
         }
-        let mut result = self.back_up(request.is_some(), &|done, total| report(Update::Progress(done, total))).await;
-        let mut problems = Vec::new();
-        if let Err(error) = &result {
-            problems.push(format!("the backup failed: {error:#}"));
-            tracing::error!("{}", problems[0]);
+        let mut result = self.back_up(kind, &|done, total| report(Update::Progress(done, total))).await;
+        let failure = result.as_ref().err().map(|error| format!("{error:#}"));
+        let mut problems = Vec::from_iter(failure.iter().map(|error| format!("the backup failed: {error}")));
+        if let Some(problem) = problems.first()
+            && self.backoff.should_log(problem)
+        {
+            tracing::error!("{problem}");
         }
-        let expiry = self.clean_up().await.err().map(|error| format!("{error:#}"));
-        let expiry = expiry.filter(|error| problems.iter().all(|problem| !problem.ends_with(error)));
+        let expiry =
+            if kind == Kind::Last { None } else { self.clean_up().await.err().map(|error| format!("{error:#}")) };
+        let expiry = expiry.filter(|error| failure.as_ref() != Some(error));
         let mut warnings = result.as_mut().map(|taken| std::mem::take(&mut taken.warnings)).unwrap_or_default();
         warnings.extend(expiry.map(|error| format!("old backups do not expire: {error}")));
+        if result.is_ok() && kind != Kind::Last {
+            warnings.extend(self.check_histories().await.err().map(|error| format!("{error:#}")));
+        }
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         problems.extend(warnings.clone());
+        // These follow from the configuration, so they are no problem that anyone could clear.
+        warnings.extend(self.uncovered.clone());
         let update =
             result.map_or_else(|_| Update::Failed(problems.join("\n")), |it| Update::Done(Taken { warnings, ..it }));
-        update_backups(&self.watched, |status| {
+        self.state.send_modify(|status| {
             status.problems = problems;
             match &update {
                 Update::Done(taken) => status.uploaded_bytes += taken.uploaded_bytes,
                 _ => status.failures += 1,
             }
         });
-        report(update.clone());
-        let Update::Done(Taken { history, number, bytes, uploaded_bytes, .. }) = update else { return false };
-        tracing::info!(history, number, bytes, uploaded_bytes, "backup is complete");
-        true
+        if let Update::Done(Taken { history, number, bytes, uploaded_bytes, .. }) = &update {
+            let uncovered = (!self.uncovered.is_empty()).then(|| self.uncovered.join("; "));
+            tracing::info!(history, number, bytes, uploaded_bytes, uncovered, "backup is complete");
+        }
+        report(update);
+        failure.is_none()
     }
 
-    async fn back_up(&mut self, is_manual: bool, progress: Progress<'_>) -> Result<Taken> {
+    async fn back_up(&mut self, kind: Kind, progress: Progress<'_>) -> Result<Taken> {
+        if !self.slots.are_streaming() && self.directory.join(empty::MARK).exists()
+            || empty::awaits_adoption(&self.directory)
+        {
+            let unchecked = "the data directory is new, and its replication slots have not been checked yet";
+            bail!(empty::reason(&self.directory).unwrap_or_else(|| unchecked.to_owned()));
+        }
         let (mut note, history) = self.read_history().await?;
-        let url = self.store.destination().to_string();
-        if history.backups.is_empty() && self.lacks_last(&note, &history) && !is_manual {
+        let (url, is_manual) = (self.store.destination().to_string(), matches!(kind, Kind::Manual | Kind::StartOver));
+        if history.backups.is_empty()
+            && kind != Kind::StartOver
+            && (self.lacks_last(&note, &history) || self.lacks_parent(&note).await?)
+        {
             bail!(
                 "the earlier backups are no longer at {url}; check that its volume is mounted. If they were deleted on \
-                 purpose, run `pillion backup now` to start again"
-            );
-        }
-        if self.source.note().is_none() && histories(&self.store).await.is_ok_and(|all| !all.is_empty()) {
-            tracing::warn!(
-                "{url} has backups of another data directory. If this one replaces a lost volume, stop pillion, empty the \
-                 directory and run `pillion restore`"
+                 purpose, run `pillion backup now --start-over`"
             );
         }
         note.number += 1;
         note.save(&self.source).await?;
-        self.uploader.begin(&history, is_manual).await?;
-        self.uploader.prepare(&self.source.preview().await?, progress).await?;
+        let mut warnings = Vec::from_iter(self.uploader.begin(&history, is_manual).await?);
+        warnings.extend(self.heartbeat.write(&self.store).await.err().map(|error| error.to_string()));
+        let preview = self.source.preview().await?;
+        self.uploader.limit(self.memory, self.pacing.clone());
+        self.uploader.prepare(&preview, progress).await?;
+        warnings.extend(self.uploader.memory_shortage());
         // The copies come before the cut, so that none is ahead of its connector's progress in the cut.
-        let copies = self.slots.copy(&note).await;
+        let mut copies = self.slots.copy(&note, &preview.cluster_id, kind == Kind::Last).await;
+        warnings.append(&mut copies.warnings);
+        self.uncovered = self.slots.uncovered(&preview);
+        drop(preview);
         let (pending, slots) = self.slots.begin_cut(&self.source, &copies).await?;
         let entry = Entry { history: note.history.clone(), number: note.number, time_ms: now_ms(), is_manual };
         let cut = pending.finish().await?;
@@ -149,7 +213,10 @@ impl Runner {
             version: FORMAT_VERSION,
             cluster_id: cut.cluster_id.clone(),
             leader_epoch: cut.leader_epoch,
-            host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
+            host: self.heartbeat.host.clone(),
+            connectors: self.slots.own_names(),
+            uncovered: self.uncovered.clone(),
+            ancestors: note.ancestors.clone(),
             bytes: 0,
             uploaded_bytes: 0,
             slots: slots.iter().map(serde_json::to_value).collect::<Result<_, _>>()?,
@@ -161,7 +228,7 @@ impl Runner {
         note.stored = Some((url, note.number));
         note.save(&self.source).await?;
         let (Entry { history, number, time_ms, .. }, Header { bytes, uploaded_bytes, .. }) = (entry, header);
-        Ok(Taken { history, number, time_ms, bytes, uploaded_bytes, warnings: copies.warnings })
+        Ok(Taken { history, number, time_ms, bytes, uploaded_bytes, warnings })
     }
 
     /// It follows a failure too, which may have left a slot's copy or a full destination.
@@ -174,6 +241,27 @@ impl Runner {
         self.owes_expiry = self.lacks_last(&note, &history);
         ensure!(!self.owes_expiry, "the destination does not list the last backup");
         Ok(self.uploader.expire(history, self.config.retention).await?)
+    }
+
+    /// Reports a fork, or else expires the ancestors. Release 0.2.0 left several histories without a report.
+    async fn check_histories(&self) -> Result<()> {
+        let note = Note::load(&self.source).await?;
+        if note.ancestors.is_none() && !self.config.restores_if_empty {
+            return Ok(());
+        }
+        let all = histories(&self.store).await?;
+        if let Some(fork) = fork(&all) {
+            bail!("this broker writes history {}, but {fork}", note.history);
+        }
+        expire_ancestors(&self.store, &all, &note.history, self.config.retention)
+            .await
+            .context("old histories do not expire")
+    }
+
+    async fn lacks_parent(&self, note: &Note) -> Result<bool> {
+        let Some(parent) = note.ancestors.as_ref().and_then(|all| all.first()) else { return Ok(false) };
+        Ok(note.restored_from == Some(self.store.destination().to_string())
+            && History::read(&self.store, &parent.history).await?.backups.is_empty())
     }
 
     fn lacks_last(&self, note: &Note, history: &History) -> bool {
@@ -201,24 +289,13 @@ impl Runner {
         if self.uploader.history() != note.history {
             self.uploader = Uploader::new(self.store.clone(), note.history.clone());
         }
-        let newest = self.newest_readable(&history).await?;
-        update_backups(&self.watched, |status| {
+        let newest = history.newest_readable(&self.store).await?;
+        self.state.send_modify(|status| {
             (status.newest_ms, status.bytes) = newest.as_ref().map(|(time, header)| (*time, header.bytes)).unzip();
         });
         let slots =
             newest.map(|(_, header)| serde_json::from_value::<Vec<SlotCopy>>(header.slots.into())).transpose()?;
         self.slots.keep_only(&note, slots.as_deref()).await;
         Ok((note, history))
-    }
-
-    /// A damaged manifest must not prevent the next backup.
-    async fn newest_readable(&self, history: &History) -> Result<Option<(i64, Header)>> {
-        for entry in history.backups.iter().rev() {
-            match entry.header(&self.store).await {
-                Err(BackupError::Damaged { .. } | BackupError::Version { .. }) => {}
-                header => return Ok(Some((entry.time_ms, header?))),
-            }
-        }
-        Ok(None)
     }
 }

@@ -1,24 +1,27 @@
 //! The copies of the connectors' replication slots, which retain the WAL since the newest backup.
+//!
+//! Each process bounds the copies of the slots that it streams from, also if it takes no backups.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use pillion_backup::{BackupConfig, now_ms};
-use pillion_broker::internal::backup::{BackupSource, PendingCut};
+use pillion_broker::internal::backup::{BackupSource, Cut, PendingCut};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::backup::{
-    SlotCopy, SlotCopyError, copy_slot, drop_copy, is_streaming, list_copies, pause, uses_slot,
+    SlotCopy, SlotCopyError, copy_slot, drop_copy, is_streaming, list_copies, pause, slot_of_progress_topic, uses_slot,
 };
-use pillion_console::Watched;
-use pillion_console::internal::{BackupWal, update_backups};
+use pillion_console::internal::BackupWal;
+use tokio::sync::watch;
 
-use super::OwnConnector;
+use super::BackupState;
 use super::note::Note;
+use crate::{config, own_broker};
 
 /// The interval at which the retained WAL is compared with its bound.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,20 +29,26 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const FOREIGN_HISTORIES_MAX: usize = 2;
 const FOREIGN_MS: i64 = 24 * 3_600_000;
 
-pub(super) struct Slots {
+pub(crate) struct Slots {
     connectors: Vec<Connector>,
-    /// 0 if backups are off.
+    /// `None` in a process without a broker.
+    source: Option<BackupSource>,
+    takes_backups: bool,
     bytes_max: u64,
     check_interval: Duration,
-    watched: Watched,
+    state: watch::Sender<BackupState>,
 }
 
 struct Connector {
     name: String,
     config: ConnectorConfig,
+    /// Whether it publishes to this process's broker. With `bootstrap.servers`, only the cluster id shows that.
+    is_own: OnceLock<bool>,
+    /// Whether the last attempt copied its slot, so that another is likely to.
+    was_copied: AtomicBool,
     /// The copies that the newest backup has for a slot of this name. Several servers may use one name.
     current: Mutex<Vec<SlotCopy>>,
-    /// Set if the connector missed the last backup, or its copy nears the bound.
+    /// Set if the connector missed the last backup, or its copy is gone or nears the bound.
     needs_backup: AtomicBool,
 }
 
@@ -50,19 +59,59 @@ pub(super) struct Copies {
 }
 
 impl Slots {
-    pub(super) fn new(backups: &BackupConfig, connectors: Vec<OwnConnector>, watched: Watched) -> Self {
-        let connector =
-            |(name, config)| Connector { name, config, current: Mutex::default(), needs_backup: false.into() };
+    pub(crate) fn new(
+        backups: &BackupConfig,
+        connectors: &[config::Connector],
+        source: Option<BackupSource>,
+        state: watch::Sender<BackupState>,
+    ) -> Self {
+        let connector = |it: &config::Connector| Connector {
+            name: it.name().to_owned(),
+            config: it.config.clone(),
+            is_own: if it.uses_own_broker { source.is_some().into() } else { OnceLock::new() },
+            was_copied: false.into(),
+            current: Mutex::default(),
+            needs_backup: false.into(),
+        };
         Self {
-            connectors: connectors.into_iter().filter(|(_, config)| uses_slot(config)).map(connector).collect(),
-            bytes_max: if backups.destination.is_some() { backups.slot_bytes_max } else { 0 },
+            connectors: connectors.iter().map(connector).collect(),
+            source,
+            takes_backups: backups.destination.is_some(),
+            bytes_max: backups.slot_bytes_max,
             check_interval: CHECK_INTERVAL.min(backups.interval),
-            watched,
+            state,
         }
     }
 
     pub(super) fn are_streaming(&self) -> bool {
-        self.streaming().count() == self.connectors.len()
+        self.connectors.iter().all(|it| !uses_slot(&it.config) || is_streaming(&it.config))
+    }
+
+    /// The connectors that publish to this broker, or did so at the newest backup.
+    pub(super) fn own_names(&self) -> Vec<String> {
+        let is_own = |it: &&Connector| it.is_own.get().copied().unwrap_or_else(|| !it.current.lock().is_empty());
+        self.connectors.iter().filter(is_own).map(|it| it.name.clone()).collect()
+    }
+
+    /// A notice for each connector whose later events a restore would not find in the WAL.
+    pub(super) fn uncovered(&self, cut: &Cut) -> Vec<String> {
+        let mut notices = Vec::new();
+        for Connector { name, config, is_own, .. } in &self.connectors {
+            let reason = match is_own.get() {
+                Some(false) => "it publishes to another cluster",
+                _ if !uses_slot(config) => "it polls, so its rows must stay in the outbox",
+                _ if self.bytes_max == 0 => "backup.slot.max.bytes is 0",
+                _ => continue,
+            };
+            notices.push(format!("the backup does not cover the later events of connector {name}: {reason}"));
+        }
+        let slots = cut.logs.iter().filter_map(|log| slot_of_progress_topic(log.directory.strip_suffix("-0")?));
+        for slot in slots.filter(|slot| self.connectors.iter().all(|it| it.config.slot != *slot)) {
+            notices.push(format!(
+                "the backup does not cover the later events of slot {slot}: its connector is not in this process"
+            ));
+        }
+        notices
     }
 
     /// Whether a backup before the next interval would protect more events.
@@ -72,32 +121,46 @@ impl Slots {
 
     /// Only the process that streams from a slot may change its copies.
     fn streaming(&self) -> impl Iterator<Item = &Connector> {
-        self.connectors.iter().filter(|connector| is_streaming(&connector.config))
+        self.connectors.iter().filter(|it| uses_slot(&it.config) && is_streaming(&it.config))
     }
 
-    /// Copies each slot. Where that fails, the newest backup's copy also serves the next one.
-    pub(super) async fn copy(&self, note: &Note) -> Copies {
+    /// Copies each slot. Where that fails or the connectors have stopped, the newest backup's copy also serves the next one.
+    pub(super) async fn copy(&self, note: &Note, cluster_id: &str, have_stopped: bool) -> Copies {
         let mut made = Copies { copies: Vec::new(), warnings: Vec::new() };
-        for Connector { name, config, current, needs_backup } in self.connectors.iter().filter(|_| self.bytes_max > 0) {
-            needs_backup.store(!is_streaming(config), Ordering::Relaxed);
-            let copy = copy_slot(config, &note.history, note.number).await;
-            made.copies.push(copy.map(|copy| vec![copy]).unwrap_or_else(|error| {
-                made.warnings.push(format!("the slot of connector {name} was not copied: {error}"));
-                current.lock().clone()
-            }));
+        for Connector { name, config, is_own, was_copied, current, needs_backup } in &self.connectors {
+            if !have_stopped
+                && is_own.get().is_none()
+                && let Some(id) = own_broker::cluster_id_of(config).await
+            {
+                is_own.get_or_init(|| id == cluster_id);
+            }
+            let is_covered = self.bytes_max > 0 && uses_slot(config) && is_own.get() != Some(&false);
+            needs_backup.store(is_covered && !is_streaming(config), Ordering::Relaxed);
+            let mut copies = if is_covered { current.lock().clone() } else { Vec::new() };
+            if is_covered && !have_stopped {
+                let copy = match is_own.get() {
+                    Some(_) => copy_slot(config, &note.history, note.number).await.map_err(|error| error.to_string()),
+                    None => Err("its brokers do not respond".to_owned()),
+                };
+                was_copied.store(copy.is_ok(), Ordering::Relaxed);
+                match copy {
+                    Ok(copy) => copies = vec![copy],
+                    Err(error) => made.warnings.push(format!("the slot of connector {name} was not copied: {error}")),
+                }
+            }
+            made.copies.push(copies);
         }
         made
     }
 
     /// Fixes the cut's instant, and returns the copies with the positions of at-least-once connectors at that instant.
     pub(super) async fn begin_cut(&self, source: &BackupSource, made: &Copies) -> Result<(PendingCut, Vec<SlotCopy>)> {
-        let pauses = join_all(self.connectors.iter().take(made.copies.len()).map(|it| pause(&it.config))).await;
-        let cut = source.begin_cut().await?;
         let mut all = made.copies.clone();
-        for (pause, copies) in pauses.into_iter().zip(&mut all) {
-            if let [copy] = &mut copies[..] {
-                pause.finish(copy);
-            }
+        let copied = Vec::from_iter(self.connectors.iter().zip(&mut all).filter(|(_, copies)| copies.len() == 1));
+        let pauses = join_all(copied.iter().map(|(it, _)| pause(&it.config))).await;
+        let cut = source.begin_cut().await?;
+        for (pause, (_, copies)) in pauses.into_iter().zip(copied) {
+            pause.finish(&mut copies[0]);
         }
         let mut distinct = Vec::new();
         for copy in all.into_iter().flatten() {
@@ -123,37 +186,38 @@ impl Slots {
         }
     }
 
-    /// Drops the copies that exceed the bound. With a bound of 0, it ends once there are none.
-    pub(super) async fn enforce_bound(self: Arc<Self>, source: BackupSource) {
-        let mut watched: Vec<&Connector> = self.connectors.iter().collect();
-        while !watched.is_empty() {
+    /// Drops the copies that exceed the bound, until it is dropped.
+    pub(crate) async fn enforce_bound(self: Arc<Self>) {
+        // Without backups, only another holder of the slot can add a copy.
+        let mut may_have_copies = vec![true; self.connectors.len()];
+        loop {
             tokio::time::sleep(self.check_interval).await;
-            if self.bytes_max == 0 && source.note().is_none() {
-                continue;
-            }
-            for connector in std::mem::take(&mut watched) {
-                if is_streaming(&connector.config) {
+            for (connector, may_have_copies) in self.connectors.iter().zip(&mut may_have_copies) {
+                if !uses_slot(&connector.config) || !is_streaming(&connector.config) {
+                    *may_have_copies = true;
+                } else if *may_have_copies || self.takes_backups {
                     match self.check(connector).await {
-                        Ok(()) if self.bytes_max == 0 => continue,
-                        Ok(()) => {}
+                        Ok(has_copies) => *may_have_copies = has_copies,
                         Err(error) => {
                             tracing::warn!(connector = connector.name, "cannot check the retained WAL: {error}")
                         }
                     }
                 }
-                watched.push(connector);
             }
         }
     }
 
-    async fn check(&self, connector: &Connector) -> Result<(), SlotCopyError> {
+    /// Returns whether the slot had any copy.
+    async fn check(&self, connector: &Connector) -> Result<bool, SlotCopyError> {
+        let were_turned_off = !self.takes_backups && self.source.as_ref().is_some_and(|it| it.note().is_some());
         let mut wal = BackupWal { bytes: 0, covers_newest: false };
-        for copy in list_copies(&connector.config).await? {
+        let copies = list_copies(&connector.config).await?;
+        for copy in &copies {
             let is_current = connector.is_current(&copy.name);
             if is_current && (copy.is_lost || copy.retained_bytes > self.bytes_max / 2) {
                 connector.needs_backup.store(true, Ordering::Relaxed);
             }
-            let reason = match self.bytes_max {
+            let reason = match if were_turned_off { 0 } else { self.bytes_max } {
                 0 => "backups no longer retain WAL",
                 _ if copy.is_lost => "PostgreSQL has invalidated it",
                 bytes_max if copy.retained_bytes > bytes_max => "it retains more than backup.slot.max.bytes",
@@ -170,10 +234,13 @@ impl Slots {
                 copy.name
             );
         }
-        if self.bytes_max > 0 {
-            update_backups(&self.watched, |status| status.wal.extend([(connector.name.clone(), wal)]));
+        if !wal.covers_newest && connector.was_copied.load(Ordering::Relaxed) {
+            connector.needs_backup.store(true, Ordering::Relaxed);
         }
-        Ok(())
+        if self.takes_backups && self.bytes_max > 0 && connector.is_own.get() == Some(&true) {
+            self.state.send_modify(|status| status.wal.extend([(connector.name.clone(), wal)]));
+        }
+        Ok(!copies.is_empty())
     }
 }
 

@@ -12,7 +12,8 @@ use pillion_client::{
 use serde_json::{Value, json};
 
 use self::permissions::{Permissions, principal};
-use super::cluster::{ClusterFlags, not_authorized};
+use super::client::ClientFlags;
+use super::cluster::not_authorized;
 use super::process::{self, Kind};
 use super::report::Report;
 use super::text::{Table, write_json};
@@ -86,7 +87,7 @@ struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 #[derive(Debug, Args)]
@@ -103,7 +104,7 @@ struct Change {
     #[command(flatten)]
     permissions: Permissions,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Delete the ACLs that `grant` or `deny` creates with the same options

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use pillion_backup::{Entry, Selection, Store, Verifier, histories, now_ms};
+use pillion_backup::{Entry, Selection, Store, Verifier, fork, histories, now_ms};
+use pillion_broker::internal::backup::Restore;
 use pillion_cdc::checks::Verdict;
 use serde_json::{Value, json};
 
@@ -20,6 +21,8 @@ use super::text::{Table, escaped, instant, or_dash, size, time_or_age, write_jso
 use crate::backups::control;
 use crate::backups::restored::{ON_HOLD, Restored};
 use crate::config::{self, Layers, Parts};
+
+const DAY_MS: i64 = 86_400_000;
 
 /// Take, list and verify backups of the broker
 #[derive(Debug, Args)]
@@ -49,6 +52,9 @@ Run it on the broker's machine, as the broker's user. The backup is kept for bac
         /// Data directory of the broker [default: ./pillion-data]
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
+        /// Back up although the earlier backups are gone from the destination
+        #[arg(long)]
+        start_over: bool,
         #[command(flatten)]
         common: CommonFlags,
     },
@@ -105,7 +111,7 @@ pub(super) struct SelectionFlags {
     /// Use the backup with this number
     #[arg(long, value_name = "NUMBER", conflicts_with = "at")]
     backup: Option<u64>,
-    /// Use the backups of this history, if the destination has several
+    /// Use the backups of this history, instead of the one that continues all others
     #[arg(long, value_name = "ID")]
     history: Option<String>,
 }
@@ -141,7 +147,7 @@ impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         process::run(Kind::Tool, async {
             match self.command {
-                Command::Now { data_dir, common } => now(data_dir, common).await,
+                Command::Now { data_dir, start_over, common } => now(data_dir, start_over, common).await,
                 Command::List(destination) => list(destination).await,
                 Command::Verify { destination, selection, all } => {
                     verify(destination, selection.selection(), all).await
@@ -169,9 +175,9 @@ pub(super) fn document(entry: &Entry) -> Value {
     json!({ "history": entry.history, "number": entry.number, "timeMs": entry.time_ms })
 }
 
-async fn now(data_dir: Option<PathBuf>, flags: CommonFlags) -> Result<()> {
+async fn now(data_dir: Option<PathBuf>, starts_over: bool, flags: CommonFlags) -> Result<()> {
     let (_, directory) = config::backup_access(flags.layers(None, data_dir))?;
-    let taken = control::request(&directory, &progress_bar("backing up".to_owned(), BYTES)?).await?;
+    let taken = control::request(&directory, starts_over, &progress_bar("backing up".to_owned(), BYTES)?).await?;
     if flags.json {
         return Ok(write_json(&mut io::stdout().lock(), &json!(taken))?);
     }
@@ -193,11 +199,15 @@ async fn list(flags: DestinationFlags) -> Result<()> {
         let (error, header) = (header.as_ref().err().map(ToString::to_string), header.as_ref().ok());
         let (bytes, uploaded) = header.map(|it| (it.bytes, it.uploaded_bytes)).unzip();
         let (host, cluster_id) = header.map(|it| (&it.host, &it.cluster_id)).unzip();
+        let parent = header.and_then(|it| Some(&it.ancestors.as_ref()?.first()?.history));
+        let is_superseded = history.superseded(&all).is_some();
         documents.push(json!({
             "history": history.id, "number": number, "timeMs": time_ms, "isManual": is_manual, "bytes": bytes,
-            "uploadedBytes": uploaded, "host": host, "clusterId": cluster_id, "error": error,
+            "uploadedBytes": uploaded, "host": host, "clusterId": cluster_id, "error": error, "parent": parent,
+            "isSuperseded": is_superseded,
         }));
-        let note = error.or(is_manual.then(|| "manual".to_owned())).unwrap_or_default();
+        let notes = is_manual.then_some("manual").into_iter().chain(is_superseded.then_some("superseded"));
+        let note = error.unwrap_or_else(|| Vec::from_iter(notes).join(", "));
         let [bytes, uploaded] = [bytes, uploaded].map(|bytes| or_dash(bytes.map(size)));
         table.push([history.id.clone(), number.to_string(), instant(*time_ms), bytes, uploaded, or_dash(host), note]);
         progress(index as u64 + 1, entries.len() as u64);
@@ -216,6 +226,11 @@ async fn verify(flags: DestinationFlags, selection: Selection, verifies_all: boo
     let (store, _) = flags.open(None)?;
     let all = selection.histories(&store).await?;
     let (history, chosen) = selection.find(&store, &all)?;
+    let is_old = history.backups.last().is_some_and(|newest| now_ms() - newest.time_ms > DAY_MS);
+    let old = is_old.then(|| "the newest backup is more than a day old".to_owned());
+    for warning in history.superseded(&all).or(old).into_iter().chain(uncovered(&store, chosen).await) {
+        writeln!(io::stderr(), "warning: {}", escaped(&warning))?;
+    }
     let (mut verifier, mut report) = (Verifier::default(), Report::new(flags.common.json));
     let mut objects = BTreeSet::new();
     for entry in history.backups.iter().rev().filter(|entry| verifies_all || *entry == chosen) {
@@ -242,12 +257,16 @@ async fn verify(flags: DestinationFlags, selection: Selection, verifies_all: boo
     }
 }
 
+async fn uncovered(store: &Store, entry: &Entry) -> Vec<String> {
+    entry.header(store).await.map(|header| header.uncovered).unwrap_or_default()
+}
+
 /// Doctor's finding about the backups; `None` if they are off and nothing was restored.
 pub(super) async fn check(layers: Layers) -> Option<(Verdict, String)> {
     let is_on = layers.has(config::BACKUP_URL);
     let checking = async {
         let (config, directory) = config::backup_access(layers)?;
-        if Restored::read(&directory)?.is_some() {
+        if Restored::read(&directory)?.is_some_and(|it| !it.is_automatic) && !Restore::is_vacant(&directory) {
             return Ok(Some((Verdict::Warning, ON_HOLD.to_owned())));
         }
         let Some(store) = Store::open(&config)? else { return Ok(None) };
@@ -255,19 +274,12 @@ pub(super) async fn check(layers: Layers) -> Option<(Verdict, String)> {
         let url = store.destination();
         anyhow::Ok(Some(match all.last().and_then(|history| history.backups.last()) {
             None => (Verdict::Warning, format!("{url} has no backup yet")),
-            Some(Entry { time_ms, history, .. }) => {
+            Some(entry @ Entry { time_ms, .. }) => {
                 let newest = format!("the newest backup at {url} is from {}", instant(*time_ms));
-                match now_ms().abs_diff(*time_ms) > 3 * config.interval.as_millis() as u64 + 60_000 {
+                let passed = [vec![newest.clone()], uncovered(&store, entry).await].concat().join("; ");
+                match pillion_console::internal::problems::is_backup_overdue(*time_ms, config.interval, now_ms()) {
                     true => (Verdict::Warning, format!("{newest}, and the next is overdue; see the broker's log")),
-                    false if all.len() > 1 => {
-                        let fix =
-                            "A restore needs --history until you delete the folders of those that you no longer need";
-                        (
-                            Verdict::Warning,
-                            format!("{newest}, in history {history}. There are {} histories. {fix}", all.len()),
-                        )
-                    }
-                    false => (Verdict::Passed, newest),
+                    false => fork(&all).map_or((Verdict::Passed, passed), |fork| (Verdict::Warning, fork)),
                 }
             }
         }))

@@ -14,7 +14,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use pillion_client::ProducerConfig;
 
-use super::cluster::ClusterFlags;
+use super::client::ClientFlags;
 use super::process::{self, Kind};
 use super::produce::{AcksFlag, Codec};
 
@@ -75,7 +75,7 @@ struct Produce {
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Measure fetch throughput
@@ -91,7 +91,7 @@ struct Fetch {
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Measure the latency from producer to consumer, one record at a time
@@ -110,7 +110,7 @@ struct RoundTrip {
     #[command(flatten)]
     load: Load,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Arguments {

@@ -6,7 +6,7 @@ use clap::Args;
 use super::flags::{BrokerFlags, ConfigurationFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
 use crate::config::Parts;
-use crate::{initial_topics, sidecar, signals};
+use crate::{sidecar, signals};
 
 /// Run only the broker
 #[derive(Debug, Args)]
@@ -44,7 +44,6 @@ impl Arguments {
         let level = configuration.log_level.clone();
         process::run_at(Kind::Service, level.as_deref(), async {
             let stop = signals::stop_on_signal()?;
-            initial_topics::create(&configuration).await?;
             sidecar::run(configuration, Box::new(read), stop).await
         })
     }

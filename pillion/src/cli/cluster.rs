@@ -9,15 +9,13 @@ use pillion_cdc::ConnectorConfig;
 use pillion_client::{Client, ClientConfig, ClientError, ClientOptions, ConnectionError};
 
 use super::duration;
-use super::profile::store::{Profile, Profiles};
-use super::security::SecurityFlags;
+use super::security::profiles::{Profile, Profiles};
+use super::security::{HEADING, SecurityFlags};
 use super::text::escaped;
 use crate::config;
 
 /// Other tools' names for `--bootstrap`.
 pub(super) const BOOTSTRAP_ALIASES: [&str; 4] = ["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"];
-/// The heading of these flags in the help.
-pub(super) const HEADING: &str = "Connection options";
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 /// The cluster that a command connects to: pillion's broker or any Kafka cluster.
@@ -48,15 +46,17 @@ pub(super) struct Cluster {
     pub(super) retries: bool,
 }
 
+/// Notes on standard error that a listing of `what` may be incomplete, if ACLs restrict the user.
+pub(super) async fn note_restriction(client: &Client, what: &str) {
+    if pillion_client::internal::is_restricted(&client.admin()).await {
+        let _ = writeln!(std::io::stderr(), "note: only the {what} that the ACLs let you describe are listed");
+    }
+}
+
 impl ClusterFlags {
     /// The timeout of one request.
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
-    }
-
-    /// Resolves the settings and connects.
-    pub(super) async fn connect(&self) -> Result<Client> {
-        self.resolve()?.connect().await
     }
 
     /// As [`Self::resolve`], but a configuration's address takes the place of the current profile and the default.

@@ -6,12 +6,13 @@ use std::sync::Once;
 
 use anyhow::Result;
 use clap::{Args, FromArgMatches};
+use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_client::SecurityConfig;
 
 use super::cluster::{BOOTSTRAP_ALIASES, ClusterFlags};
-use super::profile::store::Profiles;
 use super::security;
-use crate::config::{self, Configuration, Layers, Process};
+use super::security::profiles::Profiles;
+use crate::config::{self, Layers, Process, Subscription};
 
 #[derive(Debug, Args)]
 pub(super) struct AccessFlags {
@@ -34,6 +35,10 @@ impl AccessFlags {
         let flags = flags.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)));
         let command = ClusterFlags::augment_args(clap::Command::new("pillion").no_binary_name(true));
         Ok(ClusterFlags::from_arg_matches(&command.try_get_matches_from(flags)?)?)
+    }
+
+    pub(super) fn is_given(&self) -> bool {
+        self.bootstrap.is_some() || self.profile.is_some() || self.command_config.is_some()
     }
 
     /// Sets the top-level keys.
@@ -100,11 +105,20 @@ pub(super) fn direct(process: &Process, servers: &mut Vec<String>, security: &mu
     }
 }
 
-/// The addresses and credentials of the connectors without `bootstrap.servers`.
-pub(super) fn of_own_connectors(
-    all: &mut Configuration,
-) -> impl Iterator<Item = (&mut Vec<String>, &mut SecurityConfig)> {
-    let plain = all.connector.as_mut().filter(|_| !all.is_bootstrap_given);
-    let named = all.named_connectors.iter_mut().filter(|it| !it.is_bootstrap_given).map(|it| &mut it.config);
-    plain.into_iter().chain(named).map(|config| (&mut config.bootstrap_servers, &mut config.security))
+/// The subscriptions of `layers`, for a command that also reads their cluster.
+pub(super) fn with_access(
+    mut layers: Layers,
+    access: &AccessFlags,
+    process: &Process,
+) -> Result<Vec<SubscriptionConfig>> {
+    access.add_to(&mut layers)?;
+    let mut all = Vec::new();
+    for Subscription { mut config, uses_own_broker } in config::subscriptions(layers)? {
+        if uses_own_broker {
+            access.direct(process, &mut config.bootstrap_servers, &mut config.security);
+        }
+        all.push(config);
+    }
+    access.replace(all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
+    Ok(all)
 }

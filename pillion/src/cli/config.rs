@@ -2,6 +2,7 @@
 
 mod loggers;
 mod markdown;
+mod rehearsal;
 
 use std::io::Write;
 
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use super::connectors::print_warnings;
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::text::Table;
-use crate::config::{self, Configuration, Layers, Part, Parts};
+use crate::config::{self, Layers, Part, Parts};
 
 /// Show the effective settings and their sources
 #[derive(Debug, Args)]
@@ -141,10 +142,9 @@ impl Check {
     fn execute(&self) -> Result<()> {
         let mut layers = self.source.layers();
         layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
-        let outcome = Configuration::read(layers, Parts { broker: true, connector: true });
-        let (problems, warnings) = match outcome {
-            Ok(configuration) => (Vec::new(), configuration.warnings),
-            Err(error) => (error.problems, Vec::new()),
+        let (problems, warnings) = match rehearsal::check(layers) {
+            Ok(warnings) => (Vec::new(), warnings),
+            Err(problems) => (problems, Vec::new()),
         };
         let mut stdout = std::io::stdout().lock();
         if self.json {

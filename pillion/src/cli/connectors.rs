@@ -8,10 +8,10 @@ use clap::Args;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
-use super::cluster_access::{AccessFlags, of_own_connectors};
+use super::cluster_access::{AccessFlags, with_access};
+use super::configured::Configured;
 use super::flags::{ConfigurationFlags, SourceFlags};
-use super::status::configured::Configured;
-use crate::config::{Configuration, Layers, Parts, Process};
+use crate::config::{BOOTSTRAP_SERVERS, Configuration, Connector, Layers, Parts, Process};
 
 /// The database, the cluster and the settings of one connector or several.
 #[derive(Debug, Args)]
@@ -48,7 +48,7 @@ impl ConnectorsFlags {
     /// The connectors that are meant and, without `--connector`, the subscriptions. One of the lists may be empty.
     pub(super) fn with_subscriptions(&self) -> Result<(Vec<Chosen>, Vec<SubscriptionConfig>)> {
         let layers = self.layers(|layers| self.source.add_to(layers));
-        Ok((self.read(&self.source)?, super::subscription::with_access(layers, &self.access, &self.process())?))
+        Ok((self.read(&self.source)?, with_access(layers, &self.access, &self.process())?))
     }
 
     /// As [`Self::all`], but none if the command was given no database and no configuration with one.
@@ -102,6 +102,19 @@ impl ConnectorsFlags {
         self.configuration.command_layers(add_flags)
     }
 
+    /// Whether the user has named a cluster, or a configuration that has or runs one.
+    pub(super) fn has_cluster(&self) -> bool {
+        let layers = self.layers(|layers| self.source.add_to(layers));
+        let has_address =
+            self.access.is_given() || layers.has(BOOTSTRAP_SERVERS) || self.process().first_address().is_some();
+        has_address || !self.configuration.config.is_empty()
+    }
+
+    /// Whether `--connector` leaves out the configuration's other parts.
+    pub(super) fn is_partial(&self) -> bool {
+        self.source.connector.is_some()
+    }
+
     /// The process that runs these connectors.
     pub(super) fn process(&self) -> Process {
         self.configuration.process()
@@ -115,10 +128,8 @@ impl ConnectorsFlags {
             print_warnings(&layers)?;
         }
         let (mut configuration, process) = (Configuration::read(layers, parts)?, self.process());
-        of_own_connectors(&mut configuration)
-            .for_each(|(servers, security)| self.access.direct(&process, servers, security));
-        let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
-        let mut chosen = listed(configuration, plain);
+        configuration.direct_connectors(|servers, security| self.access.direct(&process, servers, security));
+        let mut chosen = listed(configuration, self.source.connector.as_deref());
         self.access
             .replace(chosen.iter_mut().map(|one| (&mut one.config.bootstrap_servers, &mut one.config.security)))?;
         Ok(chosen)
@@ -159,8 +170,11 @@ pub(super) fn print_warnings(layers: &Layers) -> Result<()> {
     Ok(layers.warnings().iter().try_for_each(|warning| writeln!(stderr, "warning: {warning}"))?)
 }
 
-pub(super) fn listed(configuration: Configuration, plain: String) -> Vec<Chosen> {
-    let plain = configuration.connector.map(|config| Chosen { name: plain, config });
-    let named = configuration.named_connectors.into_iter();
-    plain.into_iter().chain(named.map(|named| Chosen { name: named.name, config: named.config })).collect()
+/// `selected` is the section that `--connector` has turned into the top-level keys.
+pub(super) fn listed(configuration: Configuration, selected: Option<&str>) -> Vec<Chosen> {
+    let chosen = |it: Connector| Chosen {
+        name: it.section.as_deref().or(selected).unwrap_or(it.name()).to_owned(),
+        config: it.config,
+    };
+    configuration.connectors.into_iter().map(chosen).collect()
 }

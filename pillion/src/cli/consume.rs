@@ -3,6 +3,7 @@
 mod aborted;
 mod assigned;
 mod document;
+mod expired;
 mod filter;
 mod format;
 mod limits;
@@ -21,6 +22,7 @@ use pillion_client::{Client, GroupConfig, GroupProtocol, IsolationLevel, OffsetR
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::document::{json as record_document, write_pretty};
+pub(super) use self::expired::skip_expired;
 pub(super) use self::limits::{budget_share, consumer_config, consumer_limits, with_advice};
 
 use self::aborted::AbortedNotice;
@@ -30,7 +32,7 @@ use self::format::Format;
 use self::printing::{Printer, Style};
 use self::range::{Start, Stop};
 use self::share::{Outcome, Share};
-use super::cluster::ClusterFlags;
+use super::client::ClientFlags;
 use super::duration;
 use super::process::{self, Kind};
 use crate::signals;
@@ -122,7 +124,7 @@ pub(super) struct Arguments {
     )]
     wait: Option<Duration>,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

@@ -8,16 +8,17 @@ mod selection;
 
 use std::io::{BufWriter, Write};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, States, count_open};
+use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, States, count};
 use pillion_cdc::outbox::{DeadLetter, Health};
 use pillion_client::Client;
+use pillion_client::internal::topic_operations;
 use serde_json::{Value, json};
 
 use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
-use self::location::LocationFlags;
+use self::location::{Location, LocationFlags};
 use super::consume::{record_document, write_pretty};
 use super::process::{self, Kind};
 use super::text::{Table, escaped, instant, write_json};
@@ -114,12 +115,19 @@ impl Arguments {
 impl List {
     /// Prints the rows sorted by time. Where they do not fit into memory together, each page is sorted by itself.
     async fn execute(self) -> Result<()> {
-        let (client, topic) = self.location.connect().await?;
+        let Location { client, topic, owner } = self.location.connect().await?;
         let mut states = StateReader { client: &client, topic: &topic, is_denied: false };
         let (mut page, mut bytes, bytes_max) = (Vec::new(), 0, held_bytes_max());
         let topics = client.admin().list_topics().await?;
-        if topics.iter().any(|known| known.name == topic) {
+        let mut foreign = 0_u64;
+        // Unlike the listing, this fails for a topic that the ACLs hide.
+        let described = topic_operations(&client.admin(), &topic).await;
+        if described.with_context(|| format!("the dead letters in {topic} cannot be listed"))?.is_some() {
             scan(&client, &topic, &[], async |one| {
+                if owner.as_ref().is_some_and(|owner| !owner.owns(Letter(&one.record).source())) {
+                    foreign += 1;
+                    return Ok(());
+                }
                 let row = summary(&one, one.letter().as_ref());
                 if !self.is_wanted(&row) {
                     return Ok(());
@@ -138,6 +146,12 @@ impl List {
             .await?;
         }
         let page = self.with_states(page, &mut states).await?;
+        if foreign > 0 {
+            let _ = writeln!(
+                std::io::stderr(),
+                "note: other connectors have {foreign} more. List them without --connector"
+            );
+        }
         // Table connectors and share groups have topics of their own, and an empty list would hide them.
         let has_letters =
             |name: &str| name.starts_with("dlq.") || name.ends_with(".dead-letter") && !name.starts_with("__");
@@ -199,12 +213,15 @@ impl List {
     }
 }
 
-/// The number of open letters in a connector's topic, if it can be known.
-pub(super) async fn open_letters(config: &ConnectorConfig, health: &Health) -> Option<u64> {
-    match health.cluster.as_ref().ok()?.dead_letters {
-        0 => Some(0),
-        _ => count_open(config).await.ok(),
+/// The number of a connector's open letters, if it can be known. It then takes other connectors' letters out of `health`.
+pub(super) async fn open_letters(config: &ConnectorConfig, health: &mut Health) -> Option<u64> {
+    let cluster = health.cluster.as_mut().ok()?;
+    if cluster.dead_letters == 0 {
+        return Some(0);
     }
+    let own = count(config, &[]).await.ok()?;
+    cluster.dead_letters = own.total;
+    Some(own.open)
 }
 
 /// Reads states for a user who may not be allowed to.
@@ -253,7 +270,7 @@ fn summary(one: &Found, letter: Option<&DeadLetter>) -> Value {
 
 impl Show {
     async fn execute(self) -> Result<()> {
-        let (client, topic) = self.location.connect().await?;
+        let Location { client, topic, .. } = self.location.connect().await?;
         let groups = locate(&client, &topic, &self.places).await?;
         let mut reader = StateReader { client: &client, topic: &topic, is_denied: false };
         for group in &groups {

@@ -2,23 +2,11 @@
 
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo, SpanRound, Unit};
+use jiff::{Span, SpanRound, Unit};
 
-/// Ten years. A longer duration is a typing error.
-const LONGEST: Duration = Duration::from_secs(315_360_000);
+pub(super) use crate::config::parse_duration as parse;
+
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
-
-/// Parses a duration. A day has 24 hours; months and years are refused, because their length varies.
-pub(super) fn parse(text: &str) -> Result<Duration, String> {
-    // `12:00:00` could also be a time of day.
-    let span = text.trim().parse::<Span>().ok().filter(|_| !text.contains(':'));
-    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    match signed.and_then(|signed| Duration::try_from(signed).ok()) {
-        Some(duration) if duration <= LONGEST => Ok(duration),
-        Some(_) => Err("expected at most ten years".to_owned()),
-        None => Err("expected a duration with a unit (ms, s, m, h, d or w), such as 30s, 1h30m or 7d".to_owned()),
-    }
-}
 
 /// Parses a timeout: a duration, or a number of seconds.
 pub(super) fn timeout(text: &str) -> Result<Duration, String> {

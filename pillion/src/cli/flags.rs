@@ -16,8 +16,8 @@ pub(super) const CAPTURE_KINDS: [&str; 2] = ["outbox", "tables"];
 /// Where settings come from.
 #[derive(Debug, Args, Default)]
 pub(super) struct ConfigurationFlags {
-    /// Read settings from a TOML file, a Kafka server.properties or a Debezium connector file; can be repeated.
-    /// Later files, PILLION_* variables and flags override it
+    /// Read settings from a TOML file, a Kafka server.properties, a Debezium connector file or a directory of
+    /// connector files; can be repeated. Later files, PILLION_* variables and flags override it
     #[arg(long, value_name = "FILE", env = "PILLION_CONFIG", global = false)]
     pub(super) config: Vec<PathBuf>,
     /// Override one setting (`pillion config keys` lists them); can be repeated
@@ -48,9 +48,7 @@ impl ConfigurationFlags {
 
     fn layers_accepting(&self, parts: Parts, accepted: Parts, add_flags: impl FnOnce(&mut Layers)) -> Layers {
         let mut layers = Layers::default();
-        for path in &self.config {
-            layers.add_file(path);
-        }
+        layers.add_files(&self.config);
         let variables = layers.decode_environment(std::env::vars_os());
         layers.add_environment(variables.iter().cloned());
         for assignment in &self.set {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use super::client::FileFlag;
 use super::cluster::console_address;
 use super::duration;
 use super::process::{self, Kind};
@@ -24,9 +25,11 @@ Examples:
 Use it as a container's health check: HEALTHCHECK CMD [\"pillion\", \"health\"]. HTTP probes can
 request http://127.0.0.1:9180/readyz instead.")]
 pub(super) struct Arguments {
-    /// Address of the web console (ui.listen or ui.metrics.listen)
-    #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:9180", value_parser = console_address)]
-    console: String,
+    /// Address of the web console (ui.listen or ui.metrics.listen) [default: that of --config, or 127.0.0.1:9180]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = console_address)]
+    console: Option<String>,
+    #[command(flatten)]
+    file: FileFlag,
     /// Check only this part
     #[arg(long, value_name = "PART", value_parser = ["broker", "connectors", "outbox"])]
     part: Option<String>,
@@ -43,6 +46,13 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
+        let console = match self.console {
+            Some(address) => address,
+            None if let Some((_, process)) = self.file.read()? => {
+                process.console.or(process.probes).context("ui.listen has no fixed port; use --console")?
+            }
+            None => "127.0.0.1:9180".to_owned(),
+        };
         process::run(Kind::Tool, async move {
             let path = match (&self.part, self.allow_paused) {
                 (Some(part), true) => format!("/readyz?part={part}&allow=paused"),
@@ -50,12 +60,9 @@ impl Arguments {
                 (None, true) => "/readyz?allow=paused".to_owned(),
                 (None, false) => "/readyz".to_owned(),
             };
-            let asked = http_exchange::get(&self.console, &path, self.timeout).await;
+            let asked = http_exchange::get(&console, &path, self.timeout).await;
             let answer = asked.with_context(|| {
-                format!(
-                    "no pillion console responds at {}; check that pillion is running, or use --console",
-                    self.console
-                )
+                format!("no pillion console responds at {}; check that pillion is running, or use --console", console)
             })?;
             if self.json && matches!(answer.status, 200 | 503) {
                 writeln!(std::io::stdout(), "{}", answer.body.trim())?;
@@ -64,7 +71,7 @@ impl Arguments {
                 200 if self.json => Ok(()),
                 200 => Ok(writeln!(std::io::stdout(), "ready")?),
                 503 => bail!("not ready: {}", answer.body.trim()),
-                other => bail!("{} returned HTTP {other} for {path}; check that it is pillion's console", self.console),
+                other => bail!("{} returned HTTP {other} for {path}; check that it is pillion's console", console),
             }
         })
     }

@@ -12,6 +12,8 @@ use clap::{Args, Subcommand};
 use pillion_broker::inspect::{self, DumpOptions, Item, Severity};
 use serde::Serialize;
 
+use super::client::FileFlag;
+
 /// Inspect the files in a data directory of pillion or Kafka
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -42,8 +44,10 @@ Examples:
   pillion log dump 00000000000000000000.timeindex")]
 struct Dump {
     /// Files or directories
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required_unless_present = "configuration_files", value_name = "PATH")]
     paths: Vec<PathBuf>,
+    #[command(flatten)]
+    file: FileFlag,
     /// Print the records in each batch too
     #[arg(short, long)]
     records: bool,
@@ -64,8 +68,10 @@ Examples:
   pillion log verify /var/lib/kafka/data --json")]
 struct Verify {
     /// Data directories, partition directories, or files
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required_unless_present = "configuration_files", value_name = "PATH")]
     paths: Vec<PathBuf>,
+    #[command(flatten)]
+    file: FileFlag,
     /// Also print notes, which are not problems
     #[arg(short, long)]
     notes: bool,
@@ -106,6 +112,10 @@ impl Arguments {
     }
 }
 
+fn or_data_directory(paths: &[PathBuf], file: &FileFlag) -> Result<Vec<PathBuf>> {
+    Ok(if paths.is_empty() { Vec::from_iter(file.read()?.map(|(_, it)| it.data_directory)) } else { paths.to_vec() })
+}
+
 /// One line of `dump --json`.
 #[derive(Serialize)]
 struct Line<'a> {
@@ -119,7 +129,7 @@ impl Dump {
         let options = DumpOptions { records: self.records, offsets: self.offsets.0.clone() };
         let mut out = BufWriter::new(std::io::stdout().lock());
         let mut wrong = 0;
-        for path in &self.paths {
+        for path in &or_data_directory(&self.paths, &self.file)? {
             wrong += inspect::dump(path, &options, &mut |file, item| self.write(&mut out, file, &item))?;
         }
         out.flush()?;
@@ -146,7 +156,7 @@ impl Verify {
     fn execute(self) -> Result<()> {
         let mut out = BufWriter::new(std::io::stdout().lock());
         let mut wrong: u64 = 0;
-        for path in &self.paths {
+        for path in &or_data_directory(&self.paths, &self.file)? {
             let report = inspect::verify(path).with_context(|| format!("cannot check {}", path.display()))?;
             wrong += report.findings.iter().filter(|finding| finding.is_wrong()).count() as u64;
             if self.json {

@@ -2,7 +2,7 @@
 
 mod audit;
 pub(super) mod capture_init;
-mod init;
+pub(super) mod init;
 mod prune;
 mod republish;
 mod status;

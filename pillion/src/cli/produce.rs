@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use self::input::{Chunk, Input, Position, Reader};
 use self::line::{Form, Template};
 use self::pace::Pace;
-use super::cluster::ClusterFlags;
+use super::client::ClientFlags;
 use super::process::{self, Kind};
 use super::text::escaped;
 
@@ -89,7 +89,7 @@ pub(super) struct Arguments {
     #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksFlag,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

@@ -1,18 +1,16 @@
 //! `pillion profile`: saved addresses and credentials of clusters.
 
-pub(super) mod store;
-
 use std::io::Write;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use self::store::{Profile, Profiles};
 use super::cluster::BOOTSTRAP_ALIASES;
 use super::password;
 use super::report::Report;
 use super::security::SecurityFlags;
+use super::security::profiles::{Profile, Profiles};
 use super::text::{Table, write_json};
 use crate::config::BOOTSTRAP_SERVERS;
 

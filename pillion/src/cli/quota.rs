@@ -5,7 +5,8 @@ use clap::{ArgGroup, Args, Subcommand};
 use pillion_client::{AdminError, ClientQuotas, ErrorCode, QuotaEntity};
 use serde_json::{Map, Value, json};
 
-use super::cluster::{ClusterFlags, not_authorized};
+use super::client::ClientFlags;
+use super::cluster::not_authorized;
 use super::process::{self, Kind};
 use super::report::Report;
 use super::text::{Table, size, write_json};
@@ -87,7 +88,7 @@ struct Set {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// List quotas
@@ -100,7 +101,7 @@ struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Delete the named quotas of a user or client id, or all of them
@@ -128,7 +129,7 @@ struct Delete {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Arguments {

@@ -222,7 +222,14 @@ async fn status(flags: &Flags) -> Result<()> {
         return Ok(write_json(&mut stdout, &serde_json::to_value(&status)?)?);
     }
     let blocked = "blocked until a silent in-sync member returns or can be removed from the in-sync set";
-    let waiting = format!("nodes {:?}, which may have acknowledged records that the others lack", status.waiting_for);
+    let waiting = if status.would_lose_records {
+        format!(
+            "nodes {:?}. Some records cannot be copied: repair the disk, or give them up with `elect`",
+            status.waiting_for
+        )
+    } else {
+        format!("nodes {:?}, which may have acknowledged records that the others lack", status.waiting_for)
+    };
     let weaker = status.members.iter().filter(|member| !member.missing_security_settings.is_empty());
     let weaker = weaker.map(|it| format!("node {} lacks {}", it.node_id, it.missing_security_settings.join(", ")));
     let weaker = weaker.reduce(|all, one| format!("{all}; {one}"));

@@ -1,23 +1,23 @@
 //! `pillion restore`: writes a backup into an empty data directory.
 
 use std::collections::BTreeSet;
+use std::fs::Metadata;
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::path::{Path, PathBuf};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_backup::{BackupError, Manifest, now_ms};
-use pillion_broker::internal::backup::Restore;
+use pillion_backup::{Manifest, now_ms};
 
 use super::backup::{BYTES, DestinationFlags, SelectionFlags, document, progress_bar};
 use super::process::{self, Kind};
 use super::text::{escaped, instant, size, write_json};
-use crate::backups::restored::Restored;
+use crate::backups::restored::{Chosen, with_advice};
 
 const NEXT_STEPS: &str = "\
 If it replaces the original:
-  1. Stop your Kafka clients, because new records will reuse the offsets that they have seen.
+  1. Stop consumers that store their own offsets, because new records will reuse those offsets.
   2. Start pillion once with --resume-after-restore.
   3. A connector in a separate `pillion cdc` does not publish its later events again. Repair its
      topics as in docs/backups.md#restore-an-older-backup.";
@@ -34,7 +34,7 @@ Examples:
 
 Then start pillion once with --resume-after-restore, which publishes the events since the backup
 again. Without that flag only the broker runs, so a rehearsal cannot affect production.
-Run the command as the broker's user. If it is interrupted, run it again.")]
+Run the command as the broker's user or as root. If it is interrupted, run it again.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     destination: DestinationFlags,
@@ -56,11 +56,6 @@ impl Arguments {
     async fn restore(self) -> Result<()> {
         crate::allocator::fit_to(pillion_broker::MemoryBudget::detect());
         let (store, directory) = self.destination.open(self.data_dir)?;
-        // The broker could not open root's files.
-        let owner = directory.metadata().map_or(0, |it| it.uid());
-        if owner != 0 && rustix::process::geteuid().is_root() {
-            bail!("{} belongs to user {owner}; run the command as that user, not as root", directory.display());
-        }
         let selection = self.selection.selection();
         let all = selection.histories(&store).await?;
         let (history, entry) = selection.find(&store, &all)?;
@@ -69,18 +64,14 @@ impl Arguments {
             bail!("--skip {unknown} names no partition of a topic in the backup; write it like orders-0");
         }
         let header = &manifest.header;
-        let slots = serde_json::from_value(header.slots.clone().into())?;
-        // Running clients may know the epoch of any later backup, also of one after an earlier restore.
-        let mut leader_epoch = header.leader_epoch;
-        for newest in all.iter().filter_map(|history| history.backups.last()) {
-            let related = newest.header(&store).await.ok().filter(|it| it.cluster_id == header.cluster_id);
-            leader_epoch = leader_epoch.max(related.map_or(0, |it| it.leader_epoch));
-        }
-        let mut target = Restore::begin(&directory)?;
+        let owner = prepare_for_owner(&std::path::absolute(&directory)?)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
         let progress = progress_bar("restoring".to_owned(), BYTES)?;
-        pillion_backup::restore(&store, entry, &manifest, &mut target, &progress).await?;
-        Restored { history: entry.history.clone(), number: entry.number, slots }.write(&directory)?;
-        target.finish(&header.cluster_id, leader_epoch)?;
+        let chosen = Chosen { store: &store, all: &all, history, entry, manifest: &manifest, is_automatic: false };
+        chosen.restore(&directory, &progress).await?;
+        if let Some(owner) = owner {
+            hand_over(&directory, &owner).with_context(|| format!("cannot give the files to user {}", owner.uid()))?;
+        }
         drop(progress);
 
         let is_newest = history.backups.last() == Some(entry);
@@ -89,7 +80,14 @@ impl Arguments {
         let older = (!is_newest && !header.slots.is_empty()).then(|| older.to_owned());
         let skipped = "the skipped records are gone; publish them again with `pillion outbox republish` or `pillion cdc snapshot`";
         let skipped = self.skip.first().map(|_| skipped.to_owned());
-        let warnings: Vec<String> = older.into_iter().chain(skipped).chain(retention_warning(&manifest)).collect();
+        let warnings: Vec<String> = history
+            .superseded(&all)
+            .into_iter()
+            .chain(older)
+            .chain(header.uncovered.clone())
+            .chain(skipped)
+            .chain(retention_warning(&manifest))
+            .collect();
         let (mut out, directory) = (io::stdout().lock(), directory.display().to_string());
         if self.destination.common.json {
             let mut document = document(entry);
@@ -110,13 +108,29 @@ impl Arguments {
     }
 }
 
-fn with_advice(error: BackupError) -> anyhow::Error {
-    match error {
-        BackupError::Missing { .. } | BackupError::Damaged { .. } => {
-            anyhow!("{error}; find a valid backup with `pillion backup verify --all`, and choose it with --backup")
-        }
-        error => error.into(),
+/// If root restores into or below another user's directory, creates the missing directories for that user, and returns it.
+fn prepare_for_owner(directory: &Path) -> io::Result<Option<Metadata>> {
+    if let Ok(existing) = directory.metadata() {
+        return Ok((existing.uid() != 0 && rustix::process::geteuid().is_root()).then_some(existing));
     }
+    let Some(owner) = directory.parent().map(prepare_for_owner).transpose()?.flatten() else { return Ok(None) };
+    std::fs::DirBuilder::new().mode(0o700).create(directory)?;
+    lchown(directory, Some(owner.uid()), Some(owner.gid()))?;
+    Ok(Some(owner))
+}
+
+/// The broker could not open root's files.
+fn hand_over(directory: &Path, owner: &Metadata) -> io::Result<()> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_name() != "lost+found" {
+            if entry.file_type()?.is_dir() {
+                hand_over(&entry.path(), owner)?;
+            }
+            lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+    }
+    Ok(())
 }
 
 fn retention_warning(manifest: &Manifest) -> Option<String> {
@@ -126,8 +140,8 @@ fn retention_warning(manifest: &Manifest) -> Option<String> {
     names.extend((topics.len() > TOPICS_MAX).then_some("and others"));
     (!names.is_empty()).then(|| {
         format!(
-            "restored records of {} are older than retention.ms, and will be deleted; to keep them, start with --set \
-             log.retention.check.interval.ms=86400000 and raise retention.ms",
+            "restored records of {} are older than retention.ms, and will be deleted after --resume-after-restore; to keep \
+             them, start without that flag first and raise retention.ms",
             names.join(", ")
         )
     })

@@ -6,7 +6,7 @@ use clap::Args;
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
 use crate::config::Parts;
-use crate::{initial_topics, sidecar, signals};
+use crate::{sidecar, signals};
 
 /// Run the broker and the connector together, publishing an outbox or table changes
 #[derive(Debug, Args)]
@@ -48,7 +48,6 @@ impl Arguments {
         let level = configuration.log_level.clone();
         process::run_at(Kind::Service, level.as_deref(), async {
             let stop = signals::stop_on_signal()?;
-            initial_topics::create(&configuration).await?;
             sidecar::run(configuration, Box::new(read), stop).await
         })
     }

@@ -1,5 +1,7 @@
 //! TLS and SASL settings of a command: Kafka's keys, from a profile, a file, the environment and flags.
 
+pub(super) mod profiles;
+
 use std::io::Write;
 use std::path::PathBuf;
 
@@ -7,11 +9,13 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use pillion_client::SecurityConfig;
 
-use super::cluster::HEADING;
-use super::profile::store::Profile;
+use self::profiles::Profile;
 use super::text::escaped;
 use crate::config::redaction;
 use crate::config::{BOOTSTRAP_SERVERS, bootstrap_servers, environment_name, normalized, read_properties};
+
+/// The heading of these flags in the help.
+pub(super) const HEADING: &str = "Connection options";
 
 /// TLS and SASL, with the flag names of Kafka's own tools.
 #[derive(Debug, Args)]

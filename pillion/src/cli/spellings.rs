@@ -8,8 +8,18 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 
 /// Flags that may stand before the command: those with a value, and those without.
-const LEADING_OPTIONS: [&str; 9] =
-    ["-b", "--bootstrap", "--bootstrap-server", "--brokers", "--profile", "--command-config", "-X", "-t", "--timeout"];
+const LEADING_OPTIONS: [&str; 10] = [
+    "-b",
+    "--bootstrap",
+    "--bootstrap-server",
+    "--brokers",
+    "--profile",
+    "--config",
+    "--command-config",
+    "-X",
+    "-t",
+    "--timeout",
+];
 const LEADING_SWITCHES: [&str; 2] = ["-J", "--json"];
 
 /// A command, a word after it, and the command that both stand for.
@@ -115,7 +125,6 @@ const POINTERS: &[(&str, &[&str], &str)] = &[
     ("", &["kafka-producer-perf-test", "kafka-consumer-perf-test", "kafka-e2e-latency"], "`pillion bench`"),
     ("", &["kafka-server-start", "start", "serve", "server"], "`pillion broker`, or `pillion run` with the connector"),
     ("", &["-G"], "`pillion consume TOPIC --group GROUP`"),
-    ("", &["init"], "`pillion outbox init`"),
     ("", &["lag"], "`pillion group describe GROUP`"),
 ];
 

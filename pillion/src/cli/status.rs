@@ -9,10 +9,10 @@
 //! only if that is the same cluster.
 
 pub(super) mod condition;
-pub(super) mod configured;
-mod console;
+pub(super) mod console;
 mod document;
 mod look;
+pub(super) mod problems;
 mod rates;
 mod screen;
 
@@ -24,11 +24,11 @@ use clap::Args;
 use pillion_client::Client;
 use tokio_util::sync::CancellationToken;
 
-use self::configured::Configured;
 use self::console::ConsoleAccess;
 use self::look::Look;
 use self::rates::Rates;
 use super::cluster::{ClusterFlags, console_address};
+use super::configured::Configured;
 use super::duration;
 use super::flags::{ConfigurationFlags, SourceFlags};
 use super::process::{self, Kind};
@@ -46,7 +46,7 @@ Examples:
 
 OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0
 when a group has read every record, and otherwise a difference of offsets. Uptime, memory,
-captured tables, subscriptions, scheduled events and recent errors are shown if pillion's web
+captured tables, subscriptions, scheduled events and most problems are shown if pillion's web
 console responds. Problems do not change the exit code; use `pillion doctor` or `pillion health`
 for that.")]
 pub(super) struct Arguments {
@@ -79,23 +79,24 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let (configured, mut cluster) = Configured::read(&self.cluster, &self.source, &self.configuration)?;
+        let (mut configured, mut cluster) = Configured::read(&self.cluster, &self.source, &self.configuration)?;
         cluster.retries |= self.watch;
-        let address = self.console.clone().or(configured.process.console.clone());
-        let console = ConsoleAccess::new(self.console.as_deref(), &cluster.config).at(address);
+        configured.process.console = self.console.clone().or(configured.process.console);
+        let console =
+            ConsoleAccess::new(self.console.as_deref(), &cluster.config).at(configured.process.console.clone());
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
-            let client = match cluster.connect().await {
-                Ok(client) => client,
-                Err(error) => {
-                    for problem in configured.problems(None, true).await {
-                        writeln!(std::io::stderr(), "{}", super::text::escaped(&problem))?;
-                    }
-                    return Err(error);
+            let shown = match cluster.connect().await {
+                Ok(client) => {
+                    let shown = self.show(&client, &configured, &console, &stop).await;
+                    client.shutdown().await;
+                    shown
                 }
+                Err(error) => Err(error),
             };
-            let shown = self.show(&client, &configured, &console, &stop).await;
-            client.shutdown().await;
+            if shown.as_ref().is_err_and(|error| !error.is::<std::io::Error>()) {
+                problems::write(&mut std::io::stderr(), &problems::all(&configured, None, true).await)?;
+            }
             shown
         })
     }
@@ -109,6 +110,7 @@ impl Arguments {
     ) -> Result<()> {
         let connectors = &configured.connectors;
         let mut before = Look::take(client, connectors, console).await?;
+        super::cluster::note_restriction(client, "topics and groups").await;
         let mut interval = FIRST_INTERVAL;
         loop {
             tokio::select! {
@@ -119,7 +121,7 @@ impl Arguments {
                 () = stop.cancelled() => return Ok(()),
                 look = Look::take(client, connectors, console) => look?,
             };
-            now.problems = configured.problems(Some(&now), !self.watch).await;
+            now.problems = problems::all(configured, Some(&now), !self.watch).await;
             self.write(&now, &Rates::between(&before, &now))?;
             if !self.watch {
                 return Ok(());

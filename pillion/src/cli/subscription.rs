@@ -9,10 +9,9 @@ use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 
-use super::cluster_access::AccessFlags;
 use super::flags::ConfigurationFlags;
 use super::process::{self, Kind};
-use crate::config::{self, Layers, Process, Subscription};
+use crate::config::{self, Layers};
 
 pub(super) use status::Inspection;
 
@@ -92,24 +91,6 @@ impl CommonFlags {
     fn one(&self, name: &str) -> Result<SubscriptionConfig> {
         only(config::subscriptions(self.layers(Some(name)))?.into_iter().map(|it| it.config).collect())
     }
-}
-
-/// The subscriptions of `layers`, for a command that also reads their cluster.
-pub(super) fn with_access(
-    mut layers: Layers,
-    access: &AccessFlags,
-    process: &Process,
-) -> Result<Vec<SubscriptionConfig>> {
-    access.add_to(&mut layers)?;
-    let mut all = Vec::new();
-    for Subscription { mut config, is_bootstrap_given } in config::subscriptions(layers)? {
-        if !is_bootstrap_given {
-            access.direct(process, &mut config.bootstrap_servers, &mut config.security);
-        }
-        all.push(config);
-    }
-    access.replace(all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
-    Ok(all)
 }
 
 fn only(mut selected: Vec<SubscriptionConfig>) -> Result<SubscriptionConfig> {

@@ -276,6 +276,23 @@ fn what_prints_something_prints_json_too() {
     let mut without = Vec::new();
     check(&CommandLine::whole(), "", &mut without);
     // Those that run on, and those that write a file's content.
-    let known = ["run", "broker", "dev", "demo", "generate completions", "generate man"];
+    let known = ["init", "run", "broker", "dev", "demo", "generate completions", "generate man"];
     assert_eq!(without, known);
+}
+
+#[test]
+fn the_help_lists_every_command_once() {
+    let help = CommandLine::whole().render_help().to_string();
+    for command in CommandLine::whole().get_subcommands().filter(|command| !command.is_hide_set()) {
+        assert_eq!(help.matches(&format!("\n  {}  ", command.get_name())).count(), 1, "{command}\n{help}");
+    }
+}
+
+#[test]
+fn every_command_that_uses_a_deployment_takes_its_file() {
+    let independent = ["demo", "version", "generate", "profile", "security init", "config keys"];
+    for (name, command) in commands("", &CommandLine::whole()) {
+        let has_flag = command.get_arguments().any(|flag| flag.get_long() == Some("config"));
+        assert!(has_flag || command.has_subcommands() || independent.iter().any(|it| name.starts_with(it)), "{name}");
+    }
 }

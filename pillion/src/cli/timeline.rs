@@ -10,11 +10,11 @@ use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_console::internal::{Event, Lookup, Timeline};
 
 use super::cluster::ClusterFlags;
+use super::configured::Configured;
 use super::consume::budget_share;
 use super::duration;
 use super::flags::{ConfigurationFlags, SourceFlags};
 use super::process::{self, Kind};
-use super::status::configured::Configured;
 use super::text::{counted, escaped, instant, write_json};
 
 const MEMORY_BYTES_MAX: usize = 256 << 20;
@@ -72,6 +72,7 @@ impl Arguments {
                 limit: self.limit.into(),
                 connectors: connectors.into_iter().map(|(_, config)| Arc::new(config)).collect(),
                 subscriptions: subscriptions.into_iter().map(Arc::new).collect(),
+                denied: Arc::default(),
                 without_databases: has_no_database.then_some("add --config FILE or --postgres URL"),
             };
             let timeline = lookup.run(&client, budget_share(2).min(MEMORY_BYTES_MAX)).await?;
@@ -107,6 +108,7 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
     let named = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("{name} {value}"));
     let label = match event.kind {
         "record" => None,
+        "outbox" if event.state.is_some() => Some("[topic not searched]".to_owned()),
         "outbox" => Some("[not found in topics]".to_owned()),
         "dead-letter" => Some(format!("[dead letter, {}]", event.state.unwrap_or("state unknown"))),
         kind => Some(format!("[{kind}]")),

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use pillion_client::{ErrorCode, NewTopic, TopicOutcome};
 use serde_json::json;
 
+use super::client::{ClientFlags, FileFlag};
 use super::cluster::ClusterFlags;
 use super::process::{self, Kind};
 use super::report::Report;
@@ -68,9 +69,9 @@ struct Create {
     /// Number of replicas of each partition [default: the broker's default.replication.factor]
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Topic setting; can be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
-    configs: Vec<(String, String)>,
+    /// Topic setting, or the broker's configuration file; can be repeated
+    #[arg(short, long = "config", value_name = "KEY=VALUE|FILE", value_parser = setting_or_file)]
+    configs: Vec<String>,
     /// Ignore topics that already exist
     #[arg(long)]
     if_not_exists: bool,
@@ -96,7 +97,7 @@ struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Delete topics with all their records
@@ -116,7 +117,7 @@ struct Delete {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Arguments {
@@ -136,14 +137,16 @@ impl Arguments {
 
 impl Create {
     async fn execute(self) -> Result<()> {
-        let client = self.cluster.connect().await?;
+        let configuration_files = self.configs.iter().filter(|it| assignment(it).is_err()).map(Into::into).collect();
+        let cluster = ClientFlags { file: FileFlag { configuration_files }, cluster: self.cluster };
+        let client = cluster.connect().await?;
         let topics = self.topics.iter().map(|name| NewTopic {
             name: name.clone(),
             partitions: self.partitions.unwrap_or(-1),
             replication_factor: self.replication_factor.unwrap_or(-1),
-            configs: self.configs.clone(),
+            configs: self.configs.iter().filter_map(|it| assignment(it).ok()).collect(),
         });
-        let outcomes = client.admin().create_topics(topics.collect(), self.cluster.timeout()).await?;
+        let outcomes = client.admin().create_topics(topics.collect(), cluster.timeout()).await?;
         let passed_over = self.if_not_exists.then_some(ErrorCode::TopicAlreadyExists);
         report("created", &outcomes, passed_over, self.json)
     }
@@ -175,6 +178,7 @@ impl List {
     async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
         let mut topics = client.admin().list_topics().await?;
+        super::cluster::note_restriction(&client, "topics").await;
         topics.retain(|topic| self.internal || !topic.is_internal);
         topics.sort_by(|left, right| left.name.cmp(&right.name));
         let mut stdout = std::io::stdout().lock();
@@ -195,7 +199,14 @@ impl List {
 
 pub(super) fn assignment(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        Some((key, value)) if !key.is_empty() => {
+            Ok((key.to_owned(), crate::config::in_unit_of(key, value).unwrap_or(value.to_owned())))
+        }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+fn setting_or_file(text: &str) -> Result<String, &'static str> {
+    let is_valid = assignment(text).is_ok() || std::path::Path::new(text).exists();
+    if is_valid { Ok(text.to_owned()) } else { Err("expected KEY=VALUE, or a file that exists") }
 }

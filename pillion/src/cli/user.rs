@@ -7,7 +7,8 @@ use clap::{Args, Subcommand};
 use pillion_client::{Admin, AdminError, ErrorCode, ScramMechanism, ScramUser};
 use serde_json::{Value, json};
 
-use super::cluster::{ClusterFlags, not_authorized};
+use super::client::ClientFlags;
+use super::cluster::not_authorized;
 use super::password::PasswordFlags;
 use super::process::{self, Kind};
 use super::report::Report;
@@ -61,7 +62,7 @@ struct Create {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Replace a user's password, for every mechanism that the user has
@@ -79,7 +80,7 @@ struct SetPassword {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 #[derive(Debug, Args)]
@@ -110,7 +111,7 @@ struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 /// Delete users
@@ -132,7 +133,7 @@ struct Delete {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Arguments {

@@ -2,26 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode};
+use pillion_cdc::{ConfigError, ConnectorConfig, PostgresUrl, SnapshotMode};
 
 use super::keys::{self, Part};
-use super::layers::{Origin, Settings};
-use super::messages::{self, Candidate};
+use super::layers::{Origin, Settings, variables};
+use super::messages;
 use super::named::{self, Named};
 use super::redaction::without_salt;
 
 /// Stands for the database where none is needed to say what is wrong.
 pub(crate) const NO_DATABASE: &str = "postgresql://nobody@localhost/nowhere?use_environment=false";
 
-/// A further connector.
-#[derive(Debug)]
-pub(crate) struct NamedConnector {
-    /// Its name, 1 to 40 of `a-z 0-9 _`.
-    pub(crate) name: String,
-    /// Its settings.
+/// A configured connector.
+#[derive(Debug, Clone)]
+pub(crate) struct Connector {
+    /// The name of its section, 1 to 40 of `a-z 0-9 _`; `None` for the connector of the top-level keys.
+    pub(crate) section: Option<String>,
     pub(crate) config: ConnectorConfig,
-    /// Whether `bootstrap.servers` was given, by it or by the plain keys.
-    pub(crate) is_bootstrap_given: bool,
+    /// Without `bootstrap.servers`, it publishes to the process's own broker.
+    pub(crate) uses_own_broker: bool,
+}
+
+impl Connector {
+    pub(crate) fn name(&self) -> &str {
+        self.section.as_deref().unwrap_or("default")
+    }
+
+    fn new(section: Option<String>, mut config: ConnectorConfig, settings: &Settings, has_broker: bool) -> Self {
+        let uses_own_broker = !settings.contains_key(keys::BOOTSTRAP_SERVERS);
+        // Commits to the process's own broker are cheap, so they are spaced only on request.
+        if has_broker && uses_own_broker && !settings.contains_key("commit.interval.ms") {
+            config.commit_interval = std::time::Duration::ZERO;
+        }
+        if is_given(settings, keys::SLOT_NAME) {
+            pillion_cdc::internal::mark_slot_as_named(&mut config);
+        }
+        Self { section, config, uses_own_broker }
+    }
 }
 
 /// Reads the connector of the plain keys and the named ones, in the order of their names. Where there are named ones,
@@ -34,7 +51,7 @@ pub(super) fn read(
     has_subscriptions: bool,
     problems: &mut Vec<String>,
     warnings: &mut Vec<String>,
-) -> (Option<ConnectorConfig>, Vec<NamedConnector>) {
+) -> Vec<Connector> {
     let is_alone = named.is_empty() && !has_subscriptions;
     // A command that needs no database may have put a stand-in into such a template.
     let is_template = !is_alone && !names_database(plain);
@@ -44,19 +61,22 @@ pub(super) fn read(
             .push("schedule.table is not inherited; set it in the section of each connector that has one".to_owned());
     }
     let url = if is_inherited_only { NO_DATABASE.parse().ok() } else { postgres_url(plain, problems) };
-    let (mut connector, mut inherited_problems) = (None, Vec::new());
+    let (mut connectors, mut inherited_problems) = (Vec::new(), Vec::new());
     if let Some(url) = url {
         let (config, unset) = typed(url, &own_plain_keys(plain, named));
         problems.extend(unset.into_iter().map(|(_, problem)| problem));
-        inherited_problems = invalid(&config);
+        let mut errors = config.validate().err().unwrap_or_default();
         if is_template && config.capture.is_enabled() {
             // Each connector may complete it, with its tables for example. Only an outbox's keys cannot be completed.
-            inherited_problems.retain(|problem| problem.starts_with("capture = "));
+            errors.retain(|error| matches!(error, ConfigError::Value { name: keys::CAPTURE, .. }));
         }
+        inherited_problems = errors.iter().map(ToString::to_string).collect();
         problems.extend(inherited_problems.iter().cloned());
-        connector = (!is_inherited_only).then(|| with_commit_interval(config, plain, has_broker));
+        if !is_inherited_only {
+            connectors.push(Connector::new(None, config, plain, has_broker));
+        }
     }
-    let mut others = Vec::with_capacity(named.len());
+    let stand_ins = if is_template { connectors.len() } else { 0 };
     for (name, own) in named {
         let settings = named::inherited(plain, name, own);
         let mut found = Vec::new();
@@ -67,31 +87,23 @@ pub(super) fn read(
                 |key: &str| own.contains_key(key) || named::is_for_other_kind(key, named::captures_tables(plain));
             found.extend(unset.into_iter().filter(|(key, _)| is_new(key)).map(|(_, problem)| problem));
             found.extend(invalid(&config).into_iter().filter(|problem| !inherited_problems.contains(problem)));
-            let is_bootstrap_given = settings.contains_key(keys::BOOTSTRAP_SERVERS);
-            let config = with_commit_interval(config, &settings, has_broker);
-            others.push(NamedConnector { name: name.clone(), config, is_bootstrap_given });
+            connectors.push(Connector::new(Some(name.clone()), config, &settings, has_broker));
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }
-    problems.extend(clashes(connector.as_ref().filter(|_| !is_template), &others));
-    warnings.extend(shared_outboxes(connector.as_ref().filter(|_| !is_template), &others));
-    let is_explicit = |own: &Settings| own.contains_key(keys::MESSAGE_PREFIX);
-    let first = connector.as_mut().map(|config| Candidate { name: "default", is_explicit: is_explicit(plain), config });
-    let rest = others.iter_mut().map(|NamedConnector { name, config, .. }| Candidate {
-        is_explicit: named.get(name).is_some_and(is_explicit),
-        name,
-        config,
-    });
-    warnings.extend(messages::assign(first.into_iter().chain(rest)));
-    (connector, others)
+    pillion_cdc::internal::introduce(connectors[stand_ins..].iter_mut().map(|it| &mut it.config).collect());
+    problems.extend(clashes(&connectors[stand_ins..]));
+    warnings.extend(shared_outboxes(&connectors[stand_ins..]));
+    warnings.extend(messages::assign(&mut connectors, |connector| {
+        let own = connector.section.as_ref().and_then(|name| named.get(name));
+        own.unwrap_or(plain).contains_key(keys::MESSAGE_PREFIX)
+    }));
+    connectors
 }
 
-/// Commits to the process's own broker are cheap, so they are spaced only if `commit.interval.ms` is set.
-fn with_commit_interval(mut config: ConnectorConfig, settings: &Settings, has_broker: bool) -> ConnectorConfig {
-    if has_broker && !settings.contains_key(keys::BOOTSTRAP_SERVERS) && !settings.contains_key("commit.interval.ms") {
-        config.commit_interval = std::time::Duration::ZERO;
-    }
-    config
+/// Whether the key is part of a database's address.
+pub(crate) fn is_address(key: &str) -> bool {
+    key == keys::POSTGRES_URL || keys::DATABASE_KEYS.iter().any(|(known, _)| *known == key)
 }
 
 /// The plain keys without those that are only there for a named connector of the other kind to inherit.
@@ -109,7 +121,7 @@ fn is_given(plain: &Settings, key: &str) -> bool {
     plain.get(key).is_some_and(|setting| setting.origin != Origin::Default)
 }
 
-fn names_database(plain: &Settings) -> bool {
+pub(super) fn names_database(plain: &Settings) -> bool {
     is_given(plain, keys::POSTGRES_URL) || is_given(plain, keys::DATABASE_NAME)
 }
 
@@ -122,8 +134,7 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
     let mut config = ConnectorConfig::new(url, vec![keys::DEFAULT_BOOTSTRAP.to_owned()]);
     let mut problems = Vec::new();
     for (&key, setting) in settings {
-        let is_address = key == keys::POSTGRES_URL || keys::DATABASE_KEYS.iter().any(|(own, _)| *own == key);
-        if is_address || keys::find(key).is_none_or(|(_, part)| part != Part::Connector) {
+        if is_address(key) || keys::find(key).is_none_or(|(_, part)| part != Part::Connector) {
             continue;
         }
         let outcome = match key {
@@ -134,6 +145,7 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
             problems.push((key, format!("{} ({}): {reason}", without_salt(key), setting.origin)));
         }
     }
+    super::debezium::outbox::apply(settings, &mut config);
     // Debezium's `initial` means "unless there is an offset", and these two settings continue from its offset.
     let is_debezium = settings.get(keys::SNAPSHOT).is_some_and(|mode| matches!(mode.origin, Origin::Debezium { .. }));
     if is_debezium && (config.slot_start_lsn.is_some() || config.adopt_slot) {
@@ -148,10 +160,9 @@ fn invalid(config: &ConnectorConfig) -> Vec<String> {
 }
 
 /// The names that two connectors must not share.
-fn clashes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
-    let plain = plain.map(|config| ("with the top-level settings", config));
-    let all: Vec<_> =
-        plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config))).collect();
+fn clashes(connectors: &[Connector]) -> Vec<String> {
+    let all = connectors.iter().map(|it| (it.section.as_deref().unwrap_or("with the top-level settings"), &it.config));
+    let all: Vec<_> = all.collect();
     let mut problems = Vec::new();
     for (index, (name, config)) in all.iter().enumerate() {
         for (key, what, is_shared) in exclusive_names(config) {
@@ -166,11 +177,10 @@ fn clashes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<St
 }
 
 /// A warning for each connector that publishes an outbox table to the same cluster as an earlier one.
-fn shared_outboxes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
-    let plain = plain.map(|config| ("default (from the top-level database settings)", config));
-    let all = plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config)));
+fn shared_outboxes(connectors: &[Connector]) -> Vec<String> {
     let (mut readers, mut warnings) = (BTreeMap::new(), Vec::new());
-    for (name, config) in all.filter(|(_, config)| !config.capture.is_enabled()) {
+    for Connector { section, config, .. } in connectors.iter().filter(|it| !it.config.capture.is_enabled()) {
+        let name = section.as_deref().unwrap_or("default (from the top-level database settings)");
         let (url, database) = (&config.postgres, config.postgres.database());
         for table in &config.tables {
             let route = (url.host().to_lowercase(), url.port(), database, table, &config.bootstrap_servers);
@@ -223,6 +233,11 @@ fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared
 
 /// From `postgres.url`, or from Debezium's `database.*`.
 pub(super) fn postgres_url(settings: &Settings, problems: &mut Vec<String>) -> Option<PostgresUrl> {
+    let mut address = settings.iter().filter(|(key, _)| is_address(key));
+    if let Some(problem) = address.find_map(|(key, setting)| variables::problem(key, setting)) {
+        problems.push(problem);
+        return None;
+    }
     let given = keys::DATABASE_KEYS.iter().filter_map(|(key, name)| Some((*key, *name, settings.get(key)?)));
     let given: Vec<_> = given.collect();
     // A stand-in that a command put there gives way to whatever was said.

@@ -14,6 +14,7 @@ mod chain;
 mod converters;
 mod formats;
 mod known;
+pub(super) mod outbox;
 mod placeholders;
 mod server;
 mod syntax;
@@ -29,6 +30,7 @@ use super::{redaction, values};
 use known::Handling;
 use placeholders::Environment;
 
+pub(super) use converters::is_converter_key;
 pub(super) use syntax::{is_properties, json, names_connector_class};
 
 /// Debezium's defaults, where they differ from pillion's.
@@ -45,6 +47,8 @@ const MAY_BE_EMPTY: [&str; 3] = ["ssl.endpoint.identification.algorithm", ".add.
 pub(super) struct DebeziumFile {
     /// Values by pillion's keys.
     pub(super) settings: BTreeMap<&'static str, Entry>,
+    /// The connector's `name`.
+    pub(super) name: Option<String>,
     /// The keys that are refused, with reasons.
     pub(super) problems: Vec<String>,
     /// The keys that are ignored, and differences that the file does not settle.
@@ -80,13 +84,15 @@ pub(super) fn translate(mut pairs: Pairs, text: &str) -> DebeziumFile {
             translation.load(name.clone(), Entry { name: name.clone(), value });
         }
     }
+    translation.file.name = translation.peek("name").map(str::to_owned);
     translation.connector();
     translation.is_outbox = translation.defines_router();
     if translation.is_outbox {
         translation.outbox_snapshot();
         let tables = tables::translate(&mut translation);
         transforms::translate(&mut translation, &tables);
-        converters::check(&mut translation);
+        converters::translate(&mut translation);
+        outbox::translate(&mut translation);
         OUTBOX_DEFAULTS.into_iter().for_each(|(key, value)| translation.set_default(key, value));
     } else {
         capture::translate(&mut translation);

@@ -3,7 +3,7 @@
 use pillion_cdc::internal::subscription::subscription_settings;
 use pillion_cdc::{ConnectorConfig, SnapshotMode};
 
-use super::connectors::{NO_DATABASE, NamedConnector};
+use super::connectors::{Connector, NO_DATABASE};
 use super::keys;
 use super::layers::{Layers, Origin, Said, Setting};
 use super::named;
@@ -41,19 +41,21 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
     for (key, default) in keys::all().iter().map(|key| (key.name, key.default_value())) {
         let setting = of_broker.get(key).or(plain.get(key));
         let from_broker = broker_values.iter().find(|(known, _)| *known == key).map(|(_, value)| value.clone());
-        let shown = from_broker.or_else(|| shown(key, setting, configuration.connector.as_ref()));
+        let shown = from_broker.or_else(|| shown(key, setting, configuration.plain_connector()));
         let own_broker = process.first_address().filter(|_| key == keys::BOOTSTRAP_SERVERS);
         let shown = shown.or(own_broker.map(str::to_owned));
         let applies = !named::is_for_other_kind(key, named::captures_tables(&plain));
         let value = shown.or_else(|| default.map(str::to_owned)).filter(|_| applies || setting.is_some());
         effective.push(EffectiveSetting { key: key.to_owned(), value, origin: origin_of(setting) });
     }
-    let listed = |key: &&str| keys::all().iter().any(|known| known.name == *key);
+    let listed =
+        |key: &&str| super::debezium::outbox::is_internal(key) || keys::all().iter().any(|known| known.name == *key);
     for (key, setting) in plain.iter().filter(|(key, _)| !listed(key)) {
         let (key, value, origin) = (without_salt(key), shown(key, Some(setting), None), setting.origin.clone());
         effective.push(EffectiveSetting { key, value, origin });
     }
-    for NamedConnector { name, config, .. } in &configuration.named_connectors {
+    for Connector { section, config, .. } in &configuration.connectors {
+        let Some(name) = section else { continue };
         let own = named.get(name).cloned().unwrap_or_default();
         let all = named::inherited(&plain, name, &own);
         let unlisted = own.keys().copied().filter(|key| !listed(key));

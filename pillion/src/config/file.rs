@@ -57,6 +57,14 @@ pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
                 return Err(format!("{name} is not UTF-8 text; save it as UTF-8"));
             }
             Some(Ok(table)) => return Ok((Format::Toml(table), text)),
+            Some(Err(_))
+                if text.lines().any(|line| line.trim().starts_with("kind:") && line.contains("KafkaConnector")) =>
+            {
+                return Err(format!(
+                    "{name} is a Strimzi KafkaConnector, and --config does not read YAML; export its settings with \
+                     `kubectl get kafkaconnector NAME -o jsonpath='{{.spec.config}}' > NAME.json`"
+                ));
+            }
             Some(Err(problem)) if !has_extension("json") => return Err(format!("{name} is not TOML: {problem}")),
             _ => return Ok((Format::ConnectJson, text)),
         }

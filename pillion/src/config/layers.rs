@@ -1,6 +1,9 @@
 //! Puts file, environment and flags on top of each other: the last word on each key, and who said it.
 
+mod connector_files;
+pub(super) mod databases;
 mod environment;
+pub(super) mod variables;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,13 +12,13 @@ use std::path::{Path, PathBuf};
 use pillion_client::NewTopic;
 use toml::Value;
 
-use super::debezium::{self, Entry};
+use super::debezium;
 use super::file::{self, Format};
 use super::kafka;
 use super::keys::{self, Part};
 use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
-use super::properties::{self, Pairs};
+use super::properties;
 use super::redaction::{self, Secrets};
 use super::{connectors, security, subscriptions, values};
 
@@ -90,11 +93,15 @@ pub(crate) struct Layers {
     initial_topics: Vec<NewTopic>,
     /// The files that are a `server.properties`.
     kafka_files: Vec<PathBuf>,
-    has_debezium_file: bool,
+    /// Debezium's files, each with its section if `names_files` is set.
+    debezium_files: Vec<(PathBuf, Option<String>)>,
+    names_files: bool,
     /// The selected connector's own values of the keys that the broker has too.
     selected: Settings,
-    /// The problems with values that cannot be used, by key. A later layer that sets the key removes its problem.
-    unusable: BTreeMap<&'static str, String>,
+    /// The values of the TOML files as they are written, by their whole key.
+    templates: BTreeMap<String, String>,
+    /// The problems with values that cannot be used, by section and key. A later value removes its problem.
+    unusable: BTreeMap<(Option<String>, &'static str), String>,
 }
 
 impl Layers {
@@ -115,35 +122,10 @@ impl Layers {
         }
     }
 
-    fn add_debezium_file(&mut self, path: &Path, pairs: Result<Pairs, String>) {
-        let located = |message: String| format!("Debezium file {}: {message}", path.display());
-        if std::mem::replace(&mut self.has_debezium_file, true) {
-            let fix = "run each in a process of its own, or describe them in [connector.NAME] sections";
-            return self.problems.push(located(format!("two connectors' files cannot be combined; {fix}")));
-        }
-        let read = match pairs {
-            Ok(pairs) => debezium::translate(pairs, &self.file_text),
-            Err(problem) => return self.problems.push(located(problem)),
-        };
-        for (key, Entry { name, value }) in read.settings {
-            match value {
-                // Debezium's default does not replace an earlier file's value.
-                _ if name.is_empty() && self.has(key) => {}
-                Ok(value) => self.add(key, value, Origin::Debezium { path: path.to_owned(), key: name }),
-                Err(reason) => {
-                    let [name, shown] = [name.as_str(), key].map(redaction::without_salt);
-                    self.unusable.insert(key, located(format!("{name}: {reason}, or override {shown}")));
-                }
-            }
-        }
-        self.problems.extend(read.problems.into_iter().map(located));
-        self.warnings.extend(read.warnings.into_iter().map(located));
-    }
-
     /// The warnings about Kafka's and Debezium's settings, for commands that have no log.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let secrets = self.secrets();
-        self.warnings.iter().map(|warning| secrets.message(warning)).collect()
+        self.warnings.iter().chain(&self.converter_warnings()).map(|warning| secrets.message(warning)).collect()
     }
 
     /// The secrets inside the values that messages may quote.
@@ -157,21 +139,6 @@ impl Layers {
     /// The topics to create before the broker starts.
     pub(super) fn initial_topics(&self) -> &[NewTopic] {
         &self.initial_topics
-    }
-
-    /// A Debezium file names the database as Connect's workers reach it, so `postgres.url` may replace that address.
-    fn replace_debezium_database(&mut self, origin: &Origin) {
-        let mut replaced = Vec::new();
-        for (key, _) in keys::DATABASE_KEYS {
-            let is_debezium = |setting: &Setting| matches!(setting.origin, Origin::Debezium { .. });
-            if self.said.plain.get(key).is_some_and(is_debezium) || self.unusable.remove(key).is_some() {
-                self.said.plain.remove(key);
-                replaced.push(key);
-            }
-        }
-        if !replaced.is_empty() {
-            self.warnings.push(format!("{origin} replaces the Debezium file's {}", replaced.join(", ")));
-        }
     }
 
     /// Adds a `server.properties` of Kafka's.
@@ -212,7 +179,7 @@ impl Layers {
                     self.add_table(&key, table, origin);
                 }
                 value => match plain_text(value) {
-                    Some(text) => self.add(&key, text, origin.clone()),
+                    Some(text) => self.add_expanded(key, text, origin),
                     None => {
                         let key = redaction::key_name(&key, "-", &self.file_text);
                         self.problems.push(format!("{key} ({origin}): expected text, a number, true or false"));
@@ -284,6 +251,9 @@ impl Layers {
                 self.problems.push(format!("--connector {name}: no connector has this name; {known}"));
             }
         }
+        let unusable = std::mem::take(&mut self.unusable).into_iter();
+        let own = unusable.filter(|((section, _), _)| section.as_ref().is_none_or(|section| section == name));
+        self.unusable = own.map(|((_, key), problem)| ((None, key), problem)).collect();
         self.said.named.clear();
         self.said.subscriptions.clear();
     }
@@ -339,21 +309,30 @@ impl Layers {
     }
 
     fn add_plain(&mut self, key: &'static str, value: String, origin: Origin) {
+        // These stand for the Connect worker's converters, which a connector's own replace.
+        if debezium::is_converter_key(key) && self.said.plain.get(key).is_some_and(Setting::is_debeziums) {
+            return;
+        }
+        self.pass_to_files(key, &origin);
         if key == keys::POSTGRES_URL {
-            self.replace_debezium_database(&origin);
+            self.replace_debezium_database(None, &origin);
         }
         if matches!(origin, Origin::File(_)) {
             // A later file replaces the value of an earlier `server.properties`.
             self.said.of_broker.remove(key);
         }
-        self.unusable.remove(key);
+        self.unusable.remove(&(None, key));
         match values::normalized(key, value) {
             Ok(value) => drop(self.said.plain.insert(key, Setting { value, origin })),
-            Err(reason) => drop(self.unusable.insert(key, format!("{key} ({origin}): {reason}"))),
+            Err(reason) => drop(self.unusable.insert((None, key), format!("{key} ({origin}): {reason}"))),
         }
     }
 
     fn add_named(&mut self, name: String, key: &'static str, value: String, origin: Origin) {
+        if key == keys::POSTGRES_URL {
+            self.replace_debezium_database(Some(&name), &origin);
+        }
+        self.unusable.remove(&(Some(name.clone()), key));
         match values::normalized(key, value) {
             Ok(value) => drop(self.said.named.entry(name).or_default().insert(key, Setting { value, origin })),
             Err(reason) => self.problems.push(format!("connector.{name}.{key} ({origin}): {reason}")),
@@ -375,7 +354,9 @@ impl Layers {
 
     /// The settings, with everything wrong and everything worth knowing so far.
     pub(super) fn into_parts(mut self) -> (Said, Vec<String>, Vec<String>) {
+        self.report_unset();
         let (said, warning) = self.assigned();
+        self.warnings.extend(self.converter_warnings());
         self.problems.extend(self.unusable.into_values());
         self.warnings.extend(warning);
         (said, self.problems, self.warnings)

@@ -5,22 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use pillion_cdc::ConnectorConfig;
-
-/// A connector that may publish messages.
-pub(super) struct Candidate<'a> {
-    /// Its name; `default` for the connector of the plain keys.
-    pub(super) name: &'a str,
-    /// Whether its own section sets `message.prefix`.
-    pub(super) is_explicit: bool,
-    /// Its settings.
-    pub(super) config: &'a mut ConnectorConfig,
-}
+use super::connectors::Connector;
 
 /// Turns messages off for all but one connector of each database and prefix, and returns a warning for each such
 /// group. The first that sets the prefix explicitly publishes, or else the first.
-pub(super) fn assign<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Vec<String> {
-    let mut groups: BTreeMap<_, Vec<Candidate<'a>>> = BTreeMap::new();
+pub(super) fn assign(candidates: &mut [Connector], is_explicit: impl Fn(&Connector) -> bool) -> Vec<String> {
+    let mut groups: BTreeMap<_, Vec<&mut Connector>> = BTreeMap::new();
     for candidate in candidates {
         let Some(prefix) = candidate.config.published_message_prefix() else { continue };
         let url = &candidate.config.postgres;
@@ -29,11 +19,11 @@ pub(super) fn assign<'a>(candidates: impl Iterator<Item = Candidate<'a>>) -> Vec
     }
     let mut warnings = Vec::new();
     for ((database, prefix, ..), mut others) in groups.into_iter().filter(|(_, group)| group.len() > 1) {
-        let publisher = others.remove(others.iter().position(|one| one.is_explicit).unwrap_or(0)).name;
+        let publisher = others.remove(others.iter().position(|one| is_explicit(one)).unwrap_or(0)).name();
         for other in &mut others {
             "none".clone_into(&mut other.config.message_prefix);
         }
-        let others = others.iter().map(|other| other.name).collect::<Vec<_>>().join(", ");
+        let others = others.iter().map(|other| other.name()).collect::<Vec<_>>().join(", ");
         warnings.push(format!(
             "several connectors of database {database} have message.prefix={prefix}, and each would publish every \
              emitted message. The connector {publisher} publishes them; message.prefix=none applies to {others}. Before \

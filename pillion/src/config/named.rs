@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use pillion_cdc::ConnectorConfig;
 
+use super::debezium::outbox;
 use super::keys::{self, Part};
 use super::layers::{Origin, Setting, Settings};
 
@@ -53,6 +54,12 @@ pub(super) fn is_name(name: &str) -> bool {
     (1..=NAME_LENGTH_MAX).contains(&name.len()) && name.bytes().all(legal)
 }
 
+/// The name of the connector that Kafka Connect calls `text`.
+pub(super) fn name_from(text: &str) -> String {
+    let legal = |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_lowercase() } else { '_' };
+    text.chars().map(legal).take(NAME_LENGTH_MAX).collect()
+}
+
 /// The connector's name and the key that a variable of the environment stands for. Where two keys fit, the longer one
 /// counts: `PILLION_CONNECTOR_ORDERS_TABLE_INCLUDE_LIST` is not about a connector `orders_table`.
 pub(super) fn variable(name: &str) -> Option<(String, &'static str)> {
@@ -84,7 +91,7 @@ pub(super) fn is_for_other_kind(key: &str, has_tables: bool) -> bool {
 pub(super) fn inherited(plain: &Settings, name: &str, own: &Settings) -> Settings {
     let mut settings = plain.clone();
     let has_tables = captures_tables(if own.contains_key(keys::CAPTURE) { own } else { plain });
-    settings.retain(|key, _| !is_for_other_kind(key, has_tables));
+    settings.retain(|key, _| !is_for_other_kind(key, has_tables) && !outbox::is_internal(key));
     if has_tables != captures_tables(plain) {
         settings.retain(|key, _| ![keys::TABLE_INCLUDE_LIST, keys::DEAD_LETTER_TOPIC, "source.mode"].contains(key));
     }

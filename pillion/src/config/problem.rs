@@ -13,6 +13,8 @@ const END_CHARACTERS: usize = 300;
 pub(crate) struct ConfigurationError {
     /// One sentence each, naming the key and where its value comes from. Never empty.
     pub(crate) problems: Vec<String>,
+    /// Whether the only problem is that it names no database, as in the configuration of a broker alone.
+    pub(crate) lacks_only_database: bool,
 }
 
 impl ConfigurationError {
@@ -21,7 +23,7 @@ impl ConfigurationError {
         let mut seen = HashSet::new();
         let distinct = problems.iter().filter(|problem| seen.insert(*problem)).take(PROBLEMS_MAX);
         let problems: Vec<String> = distinct.map(|problem| shortened(problem)).collect();
-        if problems.is_empty() { Ok(()) } else { Err(Self { problems }) }
+        if problems.is_empty() { Ok(()) } else { Err(Self { problems, lacks_only_database: false }) }
     }
 }
 

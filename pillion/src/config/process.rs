@@ -13,6 +13,8 @@ use super::{address, file, keys, listeners, security};
 pub(crate) struct Process {
     /// `None` if the console is off, or has a random port.
     pub(crate) console: Option<String>,
+    /// The same for `ui.metrics.listen`.
+    pub(crate) probes: Option<String>,
     pub(crate) data_directory: PathBuf,
     /// The configured listeners with a fixed port.
     listeners: Vec<Listener>,
@@ -35,6 +37,7 @@ impl Process {
         let configured = said.plain.get(keys::LISTENERS).and_then(read).unwrap_or_default().listeners;
         Self {
             console: console.listen.as_deref().and_then(connectable),
+            probes: layers.value("ui.metrics.listen").and_then(connectable),
             data_directory: layers.value(keys::LOG_DIRS).unwrap_or(keys::DEFAULT_DATA_DIR).into(),
             listeners: configured.iter().filter_map(|listener| Listener::of(listener, &said)).collect(),
         }

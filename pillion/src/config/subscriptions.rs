@@ -5,7 +5,7 @@
 use pillion_cdc::internal::subscription::{SubscriptionConfig, subscription_settings};
 use pillion_client::SecurityConfig;
 
-use super::connectors::postgres_url;
+use super::connectors::{is_address, postgres_url};
 use super::keys;
 use super::layers::{Layers, Origin, Settings};
 use super::named::{self, Named};
@@ -16,7 +16,7 @@ use super::problem::ConfigurationError;
 pub(crate) struct Subscription {
     pub(crate) config: SubscriptionConfig,
     /// Without `bootstrap.servers`, it reads from the process's own broker.
-    pub(crate) is_bootstrap_given: bool,
+    pub(crate) uses_own_broker: bool,
 }
 
 /// The subscriptions for a command that does not run them. They need no topics, and other parts are not checked.
@@ -57,6 +57,9 @@ pub(super) fn find(key: &str) -> Option<Result<(&str, &'static str), String>> {
     let rest = key.strip_prefix("subscription.")?;
     Some(match rest.split_once('.').filter(|(name, _)| named::is_name(name)) {
         Some((name, own)) => known_keys().find(|known| *known == own).map(|own| (name, own)).ok_or_else(|| {
+            if keys::find(own).is_some() {
+                return format!("unknown key for a subscription; move {own} above the file's first section");
+            }
             format!("unknown key for a subscription; {}", keys::nearest(own, known_keys().map(str::to_owned)))
         }),
         None => Err("expected subscription.NAME.KEY, with a name of 1 to 40 characters from a-z 0-9 _".to_owned()),
@@ -75,10 +78,6 @@ pub(super) fn variable(name: &str) -> Option<String> {
 fn known_keys() -> impl Iterator<Item = &'static str> {
     let inherited = keys::all().iter().map(|key| key.name).filter(|key| is_inherited(key));
     subscription_settings().map(|setting| setting.name).chain(inherited)
-}
-
-fn is_address(key: &str) -> bool {
-    key == keys::POSTGRES_URL || keys::DATABASE_KEYS.iter().any(|(known, _)| *known == key)
 }
 
 fn is_inherited(key: &str) -> bool {
@@ -120,6 +119,6 @@ fn typed(name: &str, plain: &Settings, own: &Settings, problems: &mut Vec<String
         config
     });
     problems.extend(found.iter().map(|problem| format!("subscription {name}: {problem}")));
-    let is_bootstrap_given = settings.contains_key(keys::BOOTSTRAP_SERVERS);
-    config.filter(|_| found.is_empty()).map(|config| Subscription { config, is_bootstrap_given })
+    let uses_own_broker = !settings.contains_key(keys::BOOTSTRAP_SERVERS);
+    config.filter(|_| found.is_empty()).map(|config| Subscription { config, uses_own_broker })
 }

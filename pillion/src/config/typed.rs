@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use pillion_backup::{BackupConfig, Destination, backup_settings};
 use pillion_broker::BrokerConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
-use pillion_client::NewTopic;
+use pillion_client::{NewTopic, SecurityConfig};
 use pillion_console::{ConsoleConfig, ConsoleOptions};
 use pillion_trace_context::telemetry;
 
-use super::connectors::{self, NamedConnector};
+use super::connectors::{self, Connector};
 use super::fixed::FixedSettings;
 use super::keys::{self, Part};
 use super::layers::{Layers, Origin, Said, Setting, Settings};
@@ -36,7 +36,7 @@ impl Parts {
 }
 
 /// Checked settings of the parts a command runs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Configuration {
     /// Present when the command runs a broker.
     pub(crate) broker: Option<BrokerConfig>,
@@ -44,15 +44,10 @@ pub(crate) struct Configuration {
     pub(crate) arbiter: Option<PostgresUrl>,
     /// That broker's backups.
     pub(crate) backup: BackupConfig,
-    /// The connector of the plain keys. Present when the command runs connectors, unless those keys are only there for
-    /// the named ones.
-    pub(crate) connector: Option<ConnectorConfig>,
-    /// Further connectors, in the order of their names.
-    pub(crate) named_connectors: Vec<NamedConnector>,
+    /// The connector of the top-level keys, unless those are only there to be inherited, and then the sections by name.
+    pub(crate) connectors: Vec<Connector>,
     /// The subscriptions, which run where connectors do.
     pub(crate) subscriptions: Vec<Subscription>,
-    /// Whether `bootstrap.servers` was given; if not, a broker of our own takes its place.
-    pub(crate) is_bootstrap_given: bool,
     /// Metrics, health and the page.
     pub(crate) console: ConsoleConfig,
     /// The console's further settings.
@@ -81,7 +76,10 @@ impl Configuration {
         let mut reader = Reader { settings: plain, problems, warnings };
         let mut broker = parts.broker.then(|| reader.broker());
         let arbiter = broker.as_ref().and_then(|config| reader.arbiter(config));
-        let backup = broker.as_ref().map(|config| reader.backup(&config.data_directory)).unwrap_or_default();
+        let backup = reader.backup(broker.as_ref().map(|config| &*config.data_directory));
+        if backup.restores_if_empty && backup.destination.is_none() {
+            reader.warnings.push("backup.restore has no effect without backup.url".to_owned());
+        }
         if let Some(config) = &mut broker {
             let Reader { settings: plain, problems, warnings } = &mut reader;
             let has_client =
@@ -90,7 +88,11 @@ impl Configuration {
                 .apply(config);
         }
         let Reader { settings: plain, problems, warnings } = &mut reader;
-        let ((connector, named_connectors), subscriptions) = match parts.connector {
+        let lacks_database = parts.connector
+            && named.is_empty()
+            && subscriptions.is_empty()
+            && !plain.keys().any(|key| connectors::is_address(key));
+        let (connectors, subscriptions) = match parts.connector {
             true => (
                 connectors::read(plain, &named, parts.broker, !subscriptions.is_empty(), problems, warnings),
                 subscriptions::read(plain, &subscriptions, problems),
@@ -98,18 +100,18 @@ impl Configuration {
             false => Default::default(),
         };
         let (console, console_options) = reader.console();
-        let is_bootstrap_given = reader.settings.contains_key(keys::BOOTSTRAP_SERVERS);
         let log_level = reader.log_level();
-        ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;
+        let problems: Vec<_> = reader.problems.iter().map(|problem| secrets.message(problem)).collect();
+        let lacks_only_database = lacks_database && problems.len() == 1;
+        ConfigurationError::unless_none(problems)
+            .map_err(|error| ConfigurationError { lacks_only_database, ..error })?;
         let warnings = reader.warnings.iter().map(|warning| secrets.message(warning)).collect();
         Ok(Self {
             broker,
             arbiter,
             backup,
-            connector,
-            named_connectors,
+            connectors,
             subscriptions,
-            is_bootstrap_given,
             console,
             console_options,
             log_level,
@@ -117,6 +119,18 @@ impl Configuration {
             fixed,
             warnings,
         })
+    }
+
+    /// The connector of the top-level keys.
+    pub(crate) fn plain_connector(&self) -> Option<&ConnectorConfig> {
+        self.connectors.iter().find(|it| it.section.is_none()).map(|it| &it.config)
+    }
+
+    /// Lets `direct` set the address and the credentials of each connector that uses the process's own broker.
+    pub(crate) fn direct_connectors(&mut self, direct: impl Fn(&mut Vec<String>, &mut SecurityConfig)) {
+        for Connector { config, .. } in self.connectors.iter_mut().filter(|it| it.uses_own_broker) {
+            direct(&mut config.bootstrap_servers, &mut config.security);
+        }
     }
 }
 
@@ -153,7 +167,7 @@ pub(crate) fn backup_access(layers: Layers) -> Result<(BackupConfig, PathBuf), C
     let (Said { plain, .. }, problems, warnings) = layers.into_parts();
     let mut reader = Reader { settings: plain, problems, warnings };
     let directory = reader.data_directory();
-    let config = reader.backup(&directory);
+    let config = reader.backup(Some(&directory));
     ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;
     Ok((config, directory))
 }
@@ -198,14 +212,17 @@ impl Reader {
         value.parse().map_err(|error| self.problems.push(format!("cluster.postgres ({origin}): {error}"))).ok()
     }
 
-    fn backup(&mut self, data_directory: &Path) -> BackupConfig {
+    /// Without a broker and its data directory, only the bound on the slots' copies applies.
+    fn backup(&mut self, data_directory: Option<&Path>) -> BackupConfig {
         let mut config = BackupConfig::default();
-        for (key, setting) in backup_settings().filter_map(|row| self.settings.get_key_value(row.name)) {
+        let rows = backup_settings().filter(|row| data_directory.is_some() || row.name == "backup.slot.max.bytes");
+        for (key, setting) in rows.filter_map(|row| self.settings.get_key_value(row.name)) {
             if let Err(error) = config.set(key, &setting.value) {
                 self.problems.push(format!("{key} ({}): {error}", setting.origin));
             }
         }
         if let Some(Destination::Directory(path)) = &config.destination
+            && let Some(data_directory) = data_directory
             && std::path::absolute(data_directory)
                 .is_ok_and(|data| path.starts_with(&data) && !path.starts_with(data.join("..")))
         {

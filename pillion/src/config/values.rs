@@ -1,4 +1,5 @@
-//! Spellings of values that every source may use: booleans in any letter case, brokers without a port, and paths that start with `~`.
+//! Spellings of values that every source may use: booleans in any letter case, durations with a unit,
+//! brokers without a port, and paths that start with `~`.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +28,12 @@ pub(super) fn check_single_line(value: &str) -> Result<(), &'static str> {
 /// The reason why the value cannot be used; it does not repeat the value.
 pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static str> {
     check_single_line(&value)?;
-    let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == Kind::Boolean);
+    let known = keys::all().iter().find(|known| known.name == key);
+    let is_boolean = known.is_some_and(|known| known.kind == Kind::Boolean);
+    let is_choice = known.is_some_and(|known| {
+        let mut choices = known.expected.split(", ").flat_map(|choices| choices.split(" or "));
+        choices.any(|choice| choice == value.trim())
+    });
     let is_path = key == LOG_DIRS
         || key.ends_with(".location")
         || key == "sasl.scram.users.file"
@@ -36,6 +42,11 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
         _ if is_boolean => {
             let word = ["true", "false"].into_iter().find(|word| value.trim().eq_ignore_ascii_case(word));
             Ok(word.map_or(value, str::to_owned))
+        }
+        _ if is_choice => Ok(value.trim().to_owned()),
+        _ if let Some(number) = super::in_unit_of(key, &value) => Ok(number),
+        _ if (is_path || key == keys::BACKUP_URL) && value.contains(" # ") && !Path::new(&value).exists() => {
+            Err("the comment would become part of the path; put it on a line of its own")
         }
         _ if is_path && value.contains("PRIVATE KEY") => Err("expected the path of a file, not its content"),
         _ if is_path && value.starts_with(['"', '\'']) && !Path::new(&value).exists() => {

@@ -18,7 +18,7 @@ use super::detour::Detour;
 use super::fault::{self, Fault};
 use super::services::{PROGRAMS, Programs, SAGAS, Surroundings};
 use super::started::Started;
-use crate::config::{Configuration, NamedConnector};
+use crate::config::{Configuration, Connector};
 use crate::embedded_postgres::EmbeddedPostgres;
 use crate::sidecar::Sidecar;
 
@@ -222,7 +222,7 @@ async fn make_detour(surroundings: &mut Surroundings, service: &'static str) -> 
 /// Broker and a connector for each database, as `pillion run` would have them, but for what the demo needs; the
 /// environment has no say.
 fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result<(Configuration, Vec<Status>)> {
-    let mut named_connectors = Vec::new();
+    let mut connectors = Vec::new();
     let mut statuses = Vec::new();
     for (name, url) in outboxes {
         let url = EmbeddedPostgres::connector_url(url);
@@ -234,26 +234,11 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
         config.auto_init = true;
         config.status = Status::default();
         statuses.push(config.status.clone());
-        named_connectors.push(NamedConnector { name: (*name).to_owned(), config, is_bootstrap_given: false });
+        connectors.push(Connector { section: Some((*name).to_owned()), config, uses_own_broker: true });
     }
     let mut broker = BrokerConfig::new(PathBuf::from(data), listen);
     broker.free_bytes_min = Some(FREE_BYTES_MIN);
-    let configuration = Configuration {
-        backup: Default::default(),
-        fixed: Default::default(),
-        broker: Some(broker),
-        arbiter: None,
-        connector: None,
-        named_connectors,
-        subscriptions: Vec::new(),
-        is_bootstrap_given: false,
-        console: pillion_console::ConsoleConfig::default(),
-        console_options: pillion_console::ConsoleOptions::default(),
-        log_level: None,
-        initial_topics: Vec::new(),
-        warnings: Vec::new(),
-    };
-    Ok((configuration, statuses))
+    Ok((Configuration { broker: Some(broker), connectors, ..Configuration::default() }, statuses))
 }
 
 /// Only what is committed after its slot was made is published, so nothing may be ordered before.

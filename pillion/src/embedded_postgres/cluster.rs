@@ -54,6 +54,7 @@ impl Cluster {
         binaries: &Binaries,
         account: Option<&Account>,
         temporary: Option<&Path>,
+        password: Option<String>,
     ) -> Result<Self> {
         fs::create_dir_all(base).with_context(|| format!("cannot create {}", base.display()))?;
         let base = base.canonicalize().with_context(|| format!("cannot resolve {}", base.display()))?;
@@ -64,7 +65,11 @@ impl Cluster {
         let password_file = base.join("password");
         let password = match fs::read_to_string(&password_file) {
             Ok(password) => password.trim().to_owned(),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => new_password(&password_file)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let password = password.unwrap_or_else(new_password);
+                write_secret(&password_file, &password)?;
+                password
+            }
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", password_file.display())),
         };
         let cluster = Self { base, password, _lock: lock };
@@ -213,14 +218,12 @@ fn lock(base: &Path) -> Result<File> {
     }
 }
 
-fn new_password(path: &Path) -> Result<String> {
-    let password: String = rand::rng().sample_iter(Alphanumeric).take(24).map(char::from).collect();
-    write_secret(path, &password)?;
-    Ok(password)
+pub(crate) fn new_password() -> String {
+    rand::rng().sample_iter(Alphanumeric).take(24).map(char::from).collect()
 }
 
 /// Writes a file that only its owner may read.
-fn write_secret(path: &Path, secret: &str) -> Result<()> {
+pub(crate) fn write_secret(path: &Path, secret: &str) -> Result<()> {
     let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(path);
     file.and_then(|mut file| writeln!(file, "{secret}").and_then(|()| file.sync_all()))
         .with_context(|| format!("cannot write {}", path.display()))

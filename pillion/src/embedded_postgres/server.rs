@@ -46,6 +46,8 @@ pub(crate) struct EmbeddedPostgresOptions {
     pub(crate) directory: Option<PathBuf>,
     /// TCP port on 127.0.0.1; 0 takes a free one.
     pub(crate) port: u16,
+    /// The password of a new cluster, instead of a random one.
+    pub(crate) password: Option<String>,
 }
 
 /// A running server.
@@ -75,7 +77,9 @@ impl EmbeddedPostgres {
                 (temporary.path().to_owned(), Some(temporary))
             }
         };
-        let cluster = Cluster::open(&base, &binaries, account.as_ref(), temporary.as_ref().map(TempDir::path)).await?;
+        let cluster =
+            Cluster::open(&base, &binaries, account.as_ref(), temporary.as_ref().map(TempDir::path), options.password)
+                .await?;
         let launch = Launch { cluster: &cluster, binaries: &binaries, account: account.as_ref(), removed: &temporary };
 
         let mut attempt = 1;
@@ -195,8 +199,8 @@ impl Launch<'_> {
             ("port", port.to_string()),
             ("unix_socket_directories", quote_list_item(&socket_directory)),
             ("wal_level", "logical".to_owned()),
-            ("max_wal_senders", "10".to_owned()),
-            ("max_replication_slots", "10".to_owned()),
+            ("max_wal_senders", "64".to_owned()),
+            ("max_replication_slots", "64".to_owned()),
             // A developer's machine runs more than this.
             ("shared_buffers", "32MB".to_owned()),
             ("logging_collector", "off".to_owned()),

@@ -52,12 +52,15 @@ export function run(library) {
       await connected(consumer, async () => {
         await library.subscribe(consumer, topic)
         await consumer.run(library.running({
-          eachBatch: async ({ batch }) => {
+          eachBatch: async ({ batch, commitOffsetsIfNecessary }) => {
             for (const { offset, key, value, headers } of batch.messages) {
               printRecord(batch.partition, offset, key, value, pairs(headers))
             }
             const last = BigInt(batch.messages.at(-1).offset)
-            await consumer.commitOffsets([{ topic, partition: batch.partition, offset: (last + 1n).toString() }])
+            const next = { partition: batch.partition, offset: (last + 1n).toString() }
+            await (library.commitsInBatch
+              ? commitOffsetsIfNecessary({ topics: [{ topic, partitions: [next] }] })
+              : consumer.commitOffsets([{ topic, ...next }]))
             printCommitted(batch.partition, last)
           },
         }))

@@ -153,12 +153,18 @@ impl Program {
         self.last_lines(LINES_SHOWN)
     }
 
+    /// All of the log that is kept, which is far more than [`Program::log`] shows.
+    #[must_use]
+    pub fn long_log(&self) -> String {
+        self.last_lines(LINES_KEPT)
+    }
+
     /// Waits until the log contains `words`, and returns it. This searches far more lines than [`Program::log`] shows.
     ///
     /// # Errors
     /// When they do not come.
     pub async fn log_with(&self, words: &str) -> Result<String> {
-        let found = || async { Ok(Some(self.last_lines(LINES_KEPT)).filter(|log| log.contains(words))) };
+        let found = || async { Ok(Some(self.long_log()).filter(|log| log.contains(words))) };
         wait_for(words, found).await.with_context(|| self.log())
     }
 

@@ -7,6 +7,7 @@ mod pgbouncer;
 mod port;
 mod programs;
 mod standby;
+mod successor;
 mod template;
 
 use std::path::{Path, PathBuf};

@@ -12,8 +12,7 @@ const FETCHED_VERSIONS: &str = "/var/tmp/pillion-postgres-versions";
 
 /// The bin directory of a major version: installed in Debian's layout, or fetched by `versions/fetch.sh`.
 pub(crate) fn find_version(major: u32) -> Result<PathBuf> {
-    let cache = std::env::var_os("POSTGRES_VERSIONS").filter(|cache| !cache.is_empty());
-    [PathBuf::from("/usr/lib/postgresql"), cache.map_or_else(|| FETCHED_VERSIONS.into(), PathBuf::from)]
+    [PathBuf::from("/usr/lib/postgresql"), fetched_versions()]
         .into_iter()
         .map(|root| root.join(major.to_string()).join("bin"))
         .find(|binaries| binaries.join("initdb").exists())
@@ -23,6 +22,18 @@ pub(crate) fn find_version(major: u32) -> Result<PathBuf> {
                  `bash tests/postgres/versions/fetch.sh {major}`"
             )
         })
+}
+
+/// The bin directory of version 18 with `pg_upgrade`: Debian's, or that of `versions/fetch-upgrade.sh`.
+pub(crate) fn find_upgrade() -> Option<PathBuf> {
+    [PathBuf::from("/usr/lib/postgresql/18/bin"), fetched_versions().join("upgrade/bin")]
+        .into_iter()
+        .find(|binaries| binaries.join("pg_upgrade").exists())
+}
+
+fn fetched_versions() -> PathBuf {
+    let cache = std::env::var_os("POSTGRES_VERSIONS").filter(|cache| !cache.is_empty());
+    cache.map_or_else(|| FETCHED_VERSIONS.into(), PathBuf::from)
 }
 
 /// The PgBouncer executable. Debian installs it in a directory that is only on root's path.
@@ -104,6 +115,10 @@ pub(crate) fn as_user(user: Option<&str>, program: &Path) -> Command {
 
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let output = command.output().with_context(|| format!("{command:?}"))?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(
+        output.status.success(),
+        "{command:?}: {}",
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+    );
     Ok(())
 }

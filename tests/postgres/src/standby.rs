@@ -50,11 +50,16 @@ impl Server {
     /// have not diverged. Its replication slots are removed. `name` and `settings` are as in [`Server::standby`].
     pub async fn follow(&mut self, primary: &Server, name: &str, settings: &[&str]) -> Result<()> {
         ensure!(self.process.try_wait()?.is_some(), "stop the old primary before it follows the new one");
-        let client = primary.connect().await?;
-        reserve_wal(&client, name).await?;
         for slot in fs::read_dir(self.data().join("pg_replslot"))? {
             fs::remove_dir_all(slot?.path())?;
         }
+        self.follow_with_slots(primary, name, settings).await
+    }
+
+    /// As [`Server::follow`], but keeps the replication slots.
+    pub async fn follow_with_slots(&mut self, primary: &Server, name: &str, settings: &[&str]) -> Result<()> {
+        let client = primary.connect().await?;
+        reserve_wal(&client, name).await?;
         let signal = self.data().join("standby.signal");
         fs::write(&signal, "")?;
         give_to(self.user.as_deref(), &signal)?;

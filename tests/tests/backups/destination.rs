@@ -139,6 +139,12 @@ async fn a_restore_warns_of_records_that_retention_will_delete() -> Result<()> {
     now(&broker).succeed().await?;
     let (_, _, warning) = scene.command("restore --data-dir restored").output().await?;
     assert!(warning.contains("records of numbers are older than retention.ms"), "{warning}");
+    let server = scene.broker("restored").set(["log.retention.check.interval.ms=1"]);
+    let mut rehearsal = server.clone().start().await?;
+    assert_eq!(consume(&rehearsal, "numbers").await?, "1\n", "a rehearsal deletes nothing");
+    rehearsal.terminate().await?;
+    let resumed = server.arg(crate::scene::RESUME).start().await?;
+    wait_for("retention", || async { Ok(consume(&resumed, "numbers").await?.is_empty().then_some(())) }).await?;
     Ok(())
 }
 
@@ -154,9 +160,13 @@ async fn a_destination_that_lists_no_backup_is_reported_and_loses_no_chunk() -> 
     fs::rename(manifest.parent().unwrap(), scene.path("aside"))?;
     broker.restart().await?;
     assert!(broker.log_with("do not expire").await?.contains("the earlier backups are no longer at"));
+    assert!(now(&broker).fail().await?.contains("--start-over"));
     assert_eq!(scene.objects(&backup, "chunks"), chunks);
     fs::rename(scene.path("aside"), manifest.parent().unwrap())?;
     broker.log_with("backup is complete").await?;
+    scene.command("backup verify --all").succeed().await?;
+    fs::rename(scene.path("store"), scene.path("deleted"))?;
+    now(&broker).arg("--start-over").succeed().await?;
     scene.command("backup verify --all").succeed().await.map(drop)
 }
 
@@ -173,5 +183,41 @@ async fn a_shared_directory_keeps_backups_private_and_may_have_stray_files() -> 
     ["..", "chunks", "manifests"].iter().try_for_each(|folder| fs::write(history.join(folder).join("Icon\r"), ""))?;
     assert_eq!(now(&broker).json().await?["history"], backup["history"]);
     assert_eq!(scene.command("backup verify --all --json").json().await?.as_array().unwrap().len(), 3);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_reads_stored_chunks_back_and_replaces_an_unreadable_one() -> Result<()> {
+    let scene = Scene::new()?;
+    let broker = start(scene.broker("data")).await?;
+    produce(&broker, &random_lines(50)).await?;
+    let backup = now(&broker).json().await?;
+    let chunk = scene.objects(&backup, "chunks").into_iter().max_by_key(|it| it.metadata().unwrap().len()).unwrap();
+    fs::File::options().write(true).open(chunk)?.write_all_at(&[0; 64], 9000)?;
+    now(&broker).succeed().await?;
+    assert!(broker.get("/api/overview").await?.text.contains("stored data was unreadable"));
+    scene.command("backup verify --all").succeed().await.map(drop)
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn as_root_a_restore_leaves_the_files_to_the_owner_of_the_directory_above() -> Result<()> {
+    let scene = Scene::new()?;
+    start(scene.broker("data")).await?.kill().await?;
+    fs::create_dir(scene.path("state"))?;
+    std::os::unix::fs::chown(scene.path("state"), Some(10001), Some(10001))?;
+    scene.command("restore --data-dir state/new/data").succeed().await?;
+    for folder in ["state", "state/new", "state/new/data", "state/new/data/__pillion_catalogue-0"] {
+        assert!(files(&scene.path(folder)).iter().all(|file| file.metadata().unwrap().uid() == 10001), "{folder}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn backups_take_only_8_mib_from_a_large_budget_as_in_release_0_2() -> Result<()> {
+    let scene = Scene::new()?;
+    let broker = start(scene.broker("data").set([format!("memory.budget.bytes={}", 160 << 20)])).await?;
+    let log = broker.log_with("limits derived from the memory budget").await?;
+    assert!(log.contains(&(152 << 20).to_string()), "{log}");
     Ok(())
 }

@@ -8,7 +8,7 @@ use pillion_test_kit::{succeed, tool};
 use crate::scene::{EVENTS, Scene, assert_keys, consume, files};
 
 /// tests/README.md describes its content.
-async fn version_1() -> Result<Scene> {
+pub(crate) async fn version_1() -> Result<Scene> {
     let scene = Scene::new()?;
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/backups/version-1.tar.gz");
     succeed(tool("tar").args(["-xzf", archive, "-C"]).arg(scene.path(""))).await?;

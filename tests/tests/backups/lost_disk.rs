@@ -125,12 +125,14 @@ async fn an_older_backup_names_its_gap_and_the_repair_fills_it() -> Result<()> {
     let audit = pillion.cli("outbox audit --postgres").arg(postgres.url()).succeed().await?;
     assert!(audit.contains("8 delivered"), "{audit}");
 
-    // The choice can be taken back, and pillion does not guess between the two histories.
+    // The choice can be taken back, and pillion does not guess at the fork that this leaves.
     now(&pillion).succeed().await?;
     scene.lose_disk(pillion).await?;
-    assert!(scene.command("restore --data-dir data").fail().await?.contains("--history"));
     scene.restore(&older).succeed().await?;
-    assert_keys(&start(server.arg(RESUME)).await?, EVENTS, 8).await
+    let pillion = start(server.arg(RESUME)).await?;
+    assert!(scene.command("restore --data-dir other").fail().await?.contains("--history"));
+    assert!(now(&pillion).succeed().await?.contains("several data directories"));
+    assert_keys(&pillion, EVENTS, 8).await
 }
 
 #[tokio::test]
@@ -141,7 +143,7 @@ async fn an_accidental_start_on_the_empty_volume_keeps_the_wal_for_the_restore()
     let original = now(&pillion).json().await?;
     until_confirmed(&database, insert(&database, 1..=5)).await?;
     scene.lose_disk(pillion).await?;
-    let accident = start(server.clone()).await?;
+    let accident = start(server.clone().arg("--adopt-slot")).await?;
     until_confirmed(&database, insert(&database, 6..=9)).await?;
     now(&accident).succeed().await?;
     scene.lose_disk(accident).await?;

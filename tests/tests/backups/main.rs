@@ -3,9 +3,12 @@
 #![allow(clippy::unwrap_used)]
 
 mod destination;
+mod empty_volume;
 mod format;
+mod groups;
 mod histories;
 mod lost_disk;
+mod pacing;
 mod s3;
 mod scene;
 mod wal;

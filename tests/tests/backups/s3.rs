@@ -3,6 +3,8 @@
 use anyhow::{Context, Result};
 use pillion_test_kit::{Program, tool};
 use pillion_test_postgres::HeldPort;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::scene::{Scene, now, produce};
 
@@ -74,5 +76,43 @@ async fn wrong_keys_and_a_missing_bucket_are_named_without_any_key() -> Result<(
     assert!(printed.contains("check the S3 keys") && !printed.contains("wrong-secret") && !printed.contains(KEY_ID));
     scene.url = scene.url.replace("bucket", "absent");
     assert!(scene.command("backup list").fail().await?.contains("check that the bucket exists"));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs an S3 server"]
+async fn a_lost_volume_restores_itself_twice() -> Result<()> {
+    let (scene, _server) = served().await?;
+    crate::empty_volume::restores_itself(&scene, &["backup.interval.ms=2000"]).await
+}
+
+/// An empty bucket with Object Lock, which accepts chunks with a checksum and no manifest.
+async fn respond_as_locked_bucket(connection: TcpStream) -> Result<()> {
+    let (mut connection, mut head) = (BufReader::new(connection), String::new());
+    while connection.read_line(&mut head).await? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap_or("0");
+    connection.read_exact(&mut vec![0; length.parse()?]).await?;
+    let (status, body) = match head.split(' ').next() {
+        Some("GET") => (200, "<ListBucketResult></ListBucketResult>".to_owned()),
+        Some("PUT") if head.contains("/manifests/") => (400, format!("<Message>No room for {KEY_ID}</Message>")),
+        Some("PUT") if head.contains("x-amz-checksum-") => (200, String::new()),
+        _ => (400, String::new()),
+    };
+    let response =
+        format!("HTTP/1.1 {status} -\r\netag: 1\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    Ok(connection.write_all(response.as_bytes()).await?)
+}
+
+#[tokio::test]
+async fn a_bucket_gets_the_checksums_that_it_requires_and_its_message_is_shown() -> Result<()> {
+    let (mut scene, listener) = (scene(&HeldPort::any()?)?, TcpListener::bind("127.0.0.1:0").await?);
+    scene.url = format!("s3://bucket/shop?endpoint=http://{}", listener.local_addr()?);
+    tokio::spawn(async move {
+        while let Ok((connection, _)) = listener.accept().await {
+            tokio::spawn(respond_as_locked_bucket(connection));
+        }
+    });
+    let error = now(&scene.broker("data").start().await?).fail().await?;
+    assert!(error.contains("No room for ***"), "{error}");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The WAL that backups retain.
 
 use anyhow::Result;
-use pillion_test_kit::wait_for;
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::Server;
 
 use crate::scene::{EVENTS, RESUME, Scene, assert_keys, copies, insert, now, start, until_confirmed};
@@ -76,5 +76,34 @@ async fn a_listing_that_omits_the_newest_backup_does_not_drop_its_copy() -> Resu
     std::fs::rename(manifest, chunks)?;
     now(&pillion).fail().await?;
     assert!(copies(&database).await?.contains(&copy));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_vanished_copy_is_replaced_and_a_separate_connector_bounds_it() -> Result<()> {
+    let (scene, postgres) = (Scene::new()?, Server::start().await?);
+    let (mut pillion, database) = (start(scene.run("data", &postgres)).await?, postgres.connect().await?);
+    let until_copies = async |count| {
+        wait_for("copies", || async { Ok((copies(&database).await?.len() == count).then_some(())) }).await
+    };
+    now(&pillion).succeed().await?;
+    database.execute("SELECT pg_drop_replication_slot($1)", &[&copies(&database).await?[0]]).await?;
+    until_copies(1).await?;
+    pillion.terminate().await?;
+    let broker = start(scene.broker("data")).await?;
+    let _connector =
+        Pillion::connector(&postgres.url(), broker.address()).envs([("PILLION_BACKUP_SLOT_MAX_BYTES", "0")]).spawn()?;
+    until_copies(0).await
+}
+
+#[tokio::test]
+async fn a_periodic_backup_names_the_connectors_that_it_does_not_cover() -> Result<()> {
+    let (scene, postgres) = (Scene::new()?, Server::start().await?);
+    let pillion = start(scene.run("data", &postgres).set(["backup.slot.max.bytes=0"])).await?;
+    scene.lose_disk(pillion).await?;
+    for command in ["backup verify", "restore --data-dir data"] {
+        let (_, _, warnings) = scene.command(command).output().await?;
+        assert!(warnings.contains("does not cover the later events of connector default"), "{warnings}");
+    }
     Ok(())
 }

@@ -9,10 +9,10 @@ use pillion_test_postgres::{PgBouncer, Server};
 use pillion_tests::proxy::Proxy;
 use uuid::Uuid;
 
-use crate::workload::KEYS;
+use crate::workload::{KEYS, pause};
 
 /// Killing a process loses nothing from the page cache, so syncing would only make the test slower.
-const SETTINGS: [&str; 1] = ["fsync=off"];
+pub(crate) const SETTINGS: [&str; 1] = ["fsync=off"];
 
 pub(crate) struct Databases {
     pub(crate) sender: Server,
@@ -44,18 +44,23 @@ impl Databases {
         }
     }
 
-    /// Sends a deposit to every key and waits for their effects, which follow those of all earlier records.
     pub(crate) async fn until_caught_up(&self) -> Result<()> {
+        until_caught_up(&self.sender, &self.receiver).await
+    }
+
+    /// Makes the handlers of more keys die than there are workers, until a later event of another key has taken effect.
+    pub(crate) async fn poison_keys(&self) -> Result<()> {
+        self.until_caught_up().await?;
         let (sender, receiver) = (self.sender.connect().await?, self.receiver.connect().await?);
-        let mut ids: Vec<Uuid> = Vec::new();
-        for key in 0..KEYS {
-            ids.push(sender.query_one("SELECT deposit($1, 1)", &[&key.to_string()]).await?.get(0));
-        }
-        let handled = "SELECT DISTINCT id FROM effects WHERE id = ANY ($1)";
-        wait_for("a new deposit to each key to take effect", || async {
-            Ok((receiver.query(handled, &[&ids]).await?.len() == ids.len()).then_some(()))
-        })
-        .await
+        let poison = "CREATE FUNCTION die() RETURNS trigger LANGUAGE plpgsql AS
+                $$ BEGIN PERFORM pg_sleep(0.05), pg_terminate_backend(pg_backend_pid()), pg_sleep(60); END $$;
+            CREATE TRIGGER die BEFORE INSERT ON effects FOR EACH ROW WHEN (NEW.key < '6') EXECUTE FUNCTION die()";
+        receiver.batch_execute(poison).await?;
+        let waiting = "SELECT count(DISTINCT key) FROM received_events WHERE key < '6' AND type = 'Deposit'";
+        until(&self.receiver, &format!("({waiting}) = 6")).await?;
+        let id: Uuid = sender.query_one("SELECT deposit('7', 1)", &[]).await?.get(0);
+        until_some(&self.receiver, &format!("effects WHERE id = '{id}'")).await?;
+        Ok(receiver.batch_execute("DROP FUNCTION die CASCADE").await?)
     }
 
     /// Lets the receiver execute statements, but closes the connections instead of passing on its replies.
@@ -87,15 +92,40 @@ impl Databases {
     }
 }
 
+/// Sends a deposit to every key and waits for their effects, which follow those of all earlier records.
+pub(crate) async fn until_caught_up(sender: &Server, receiver: &Server) -> Result<()> {
+    let (sender, receiver) = (sender.connect().await?, receiver.connect().await?);
+    let mut ids: Vec<Uuid> = Vec::new();
+    for key in 0..KEYS {
+        ids.push(sender.query_one("SELECT deposit($1, 1)", &[&key.to_string()]).await?.get(0));
+    }
+    let handled = receiver.prepare("SELECT DISTINCT id FROM effects WHERE id = ANY ($1)").await?;
+    wait_for("a new deposit to each key to take effect", || async {
+        pause(80).await;
+        Ok((receiver.query(&handled, &[&ids]).await?.len() == ids.len()).then_some(()))
+    })
+    .await
+}
+
 /// Counts `rows`, which is a table with an optional `WHERE` clause.
 pub(crate) async fn count(server: &Server, rows: &str) -> Result<i64> {
     Ok(server.connect().await?.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await?.get(0))
 }
 
 pub(crate) async fn until_none(server: &Server, rows: &str) -> Result<()> {
-    wait_for(&format!("no rows in {rows}"), || async { Ok((count(server, rows).await? == 0).then_some(())) }).await
+    until(server, &format!("NOT EXISTS (SELECT FROM {rows})")).await
 }
 
-fn address(server: &Server) -> SocketAddr {
+pub(crate) async fn until_some(server: &Server, rows: &str) -> Result<()> {
+    until(server, &format!("EXISTS (SELECT FROM {rows})")).await
+}
+
+async fn until(server: &Server, condition: &str) -> Result<()> {
+    let client = server.connect().await?;
+    let query = client.prepare(&format!("SELECT WHERE {condition}")).await?;
+    wait_for(condition, || async { Ok(client.query_opt(&query, &[]).await?.map(drop)) }).await
+}
+
+pub(crate) fn address(server: &Server) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, server.port()).into()
 }

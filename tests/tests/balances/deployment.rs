@@ -33,10 +33,10 @@ pub(crate) struct Deployment {
     data: TempDir,
 }
 
-struct Node {
+pub(crate) struct Node {
     command: Pillion,
     program: Program,
-    console: HeldPort,
+    pub(crate) console: HeldPort,
     earlier_log: String,
 }
 
@@ -144,7 +144,7 @@ impl Deployment {
     }
 
     pub(crate) fn logs(&self) -> String {
-        let log = |(id, node): (usize, &Node)| format!("--- node {id}\n{}{}\n", node.earlier_log, node.program.log());
+        let log = |(id, node): (usize, &Node)| format!("--- node {id}\n{}\n", node.log());
         self.nodes.iter().enumerate().map(log).collect()
     }
 
@@ -168,25 +168,34 @@ impl Deployment {
 }
 
 impl Node {
-    fn start(command: Pillion) -> Result<Self> {
+    pub(crate) fn start(command: Pillion) -> Result<Self> {
         let console = HeldPort::any()?;
         let command = chosen(command).set([format!("ui.listen={}", console.address())]);
         Ok(Self { program: command.spawn()?, command, console, earlier_log: String::new() })
     }
 
-    fn ensure_running(&mut self) -> Result<()> {
+    pub(crate) fn ensure_running(&mut self) -> Result<()> {
         ensure!(!self.program.has_ended()?, "pillion exited by itself");
         Ok(())
     }
 
-    async fn kill(&mut self) -> Result<()> {
+    pub(crate) async fn kill(&mut self) -> Result<()> {
         self.ensure_running()?;
         self.program.kill().await
     }
 
-    fn restart(&mut self) -> Result<()> {
-        self.earlier_log += &format!("{}\n(killed)\n", self.program.log());
-        self.program = self.command.spawn()?;
+    pub(crate) fn log(&self) -> String {
+        self.earlier_log.clone() + &self.program.long_log()
+    }
+
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        self.restart_with(&[])
+    }
+
+    /// The flags apply only to this start.
+    pub(crate) fn restart_with(&mut self, flags: &[&str]) -> Result<()> {
+        self.earlier_log += &format!("{}\n(killed)\n", self.program.long_log());
+        self.program = self.command.clone().args(flags).spawn()?;
         Ok(())
     }
 }
@@ -197,7 +206,7 @@ async fn start_kafka() -> Result<Cluster> {
 }
 
 /// Uses the binary that `PILLION` names, if it is set.
-fn chosen(command: Pillion) -> Pillion {
+pub(crate) fn chosen(command: Pillion) -> Pillion {
     match crate::variable("PILLION") {
         Some(binary) => command.binary(binary),
         None => command,

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use pillion_test_postgres::Server;
 use tokio_postgres::{Client, Row};
 use uuid::Uuid;
-
-use crate::databases::Databases;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Anomaly {
@@ -48,10 +47,12 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) async fn read(databases: &Databases) -> Result<Self> {
-        let (sender, receiver) = (databases.sender.connect().await?, databases.receiver.connect().await?);
+    /// `outbox` is a table with the id and the time of every row that entered the sender's outbox.
+    pub(crate) async fn read(sender: &Server, receiver: &Server, outbox: &str) -> Result<Self> {
+        let (sender, receiver) = (sender.connect().await?, receiver.connect().await?);
         let event = |row: &Row| Event { id: row.get("id"), key: row.get("key"), amount: row.get("amount") };
-        let sent = sender.query("SELECT * FROM sent LEFT JOIN outbox USING (id) ORDER BY position", &[]).await?;
+        let sent =
+            sender.query(&format!("SELECT * FROM sent LEFT JOIN {outbox} USING (id) ORDER BY position"), &[]).await?;
         let sent = sent.iter().map(|row| Sent {
             event: event(row),
             due: row.get("due"),
@@ -61,8 +62,16 @@ impl History {
         Ok(Self {
             sent: sent.collect(),
             effects: receiver.query("SELECT * FROM effects ORDER BY position", &[]).await?.iter().map(event).collect(),
-            balances: [balances(&sender).await?, balances(&receiver).await?],
+            balances: [balances(&sender, "accounts").await?, balances(&receiver, "balances").await?],
         })
+    }
+
+    /// Fails on any anomaly.
+    pub(crate) fn check(&self) -> Result<()> {
+        let describe = |(anomaly, cases): (_, Vec<String>)| format!("{} {anomaly:?}, first {}", cases.len(), cases[0]);
+        let anomalies: Vec<_> = self.anomalies().into_iter().map(describe).collect();
+        ensure!(anomalies.is_empty(), "anomalies:\n{}", anomalies.join("\n"));
+        Ok(())
     }
 
     /// Returns the cases of each anomaly that occurs.
@@ -96,6 +105,6 @@ impl History {
     }
 }
 
-async fn balances(client: &Client) -> Result<BTreeMap<String, i64>> {
-    Ok(client.query("TABLE accounts", &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect())
+async fn balances(client: &Client, table: &str) -> Result<BTreeMap<String, i64>> {
+    Ok(client.query(&format!("TABLE {table}"), &[]).await?.iter().map(|row| (row.get(0), row.get(1))).collect())
 }

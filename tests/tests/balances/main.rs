@@ -2,6 +2,7 @@
 //!
 //! One service sends deposits and timers, and another keeps a running balance per key ([`workload`]). A seed determines
 //! their choices and the order of the faults ([`scenario`]), but not the timing. [`history`] compares the two databases.
+//! [`year`] puts two such services through lost slots, upgrades and restores.
 //!
 //! `SEEDS` is a seed or a range, such as `0..10`. `ROUNDS` is how often each fault occurs, and `PILLION` names another binary.
 
@@ -11,7 +12,9 @@ mod history;
 mod planted;
 mod scenario;
 mod workload;
+mod year;
 
+use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -19,12 +22,16 @@ use anyhow::{Context, Result};
 use crate::deployment::Layout;
 use crate::scenario::Fault::{
     self, FailOver, FreezeDeliverers, KillBroker, KillDeliverer, KillReceiver, KillSender, KillWorkers, LoseReplies,
-    Republish,
+    PoisonKeys, Republish,
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_process() -> Result<()> {
-    run_seeds(Layout::OneProcess, &[KillDeliverer, KillWorkers, KillSender, KillReceiver, LoseReplies, Republish]).await
+    run_seeds(
+        Layout::OneProcess,
+        &[KillDeliverer, KillWorkers, PoisonKeys, KillSender, KillReceiver, LoseReplies, Republish],
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +62,7 @@ async fn apache_kafka() -> Result<()> {
     run_seeds(Layout::Kafka, &faults).await
 }
 
-async fn run_seeds(layout: Layout, faults: &[Fault]) -> Result<()> {
+fn seeds() -> Result<Range<u64>> {
     let number = |text: &str| text.parse::<u64>().context("SEEDS must look like 17 or 0..10");
     let seeds = variable("SEEDS").unwrap_or_else(|| "0".to_owned());
     let seeds = match seeds.split_once("..") {
@@ -63,8 +70,12 @@ async fn run_seeds(layout: Layout, faults: &[Fault]) -> Result<()> {
         None => number(&seeds)?..number(&seeds)? + 1,
     };
     anyhow::ensure!(!seeds.is_empty(), "SEEDS selects no seed");
+    Ok(seeds)
+}
+
+async fn run_seeds(layout: Layout, faults: &[Fault]) -> Result<()> {
     let rounds = variable("ROUNDS").map_or(Ok(1), |rounds| rounds.parse()).context("ROUNDS must be a number")?;
-    for seed in seeds {
+    for seed in seeds()? {
         let started = Instant::now();
         let summary = scenario::run(layout, faults.repeat(rounds), seed).await;
         let summary = summary.with_context(|| format!("{layout:?} failed with SEEDS={seed} ROUNDS={rounds}"))?;

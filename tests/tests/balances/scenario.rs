@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use pillion_test_kit::wait_for;
 use pillion_test_postgres::Server;
 use rand::rngs::StdRng;
@@ -23,6 +23,7 @@ pub(crate) enum Fault {
     KillDeliverer,
     KillBroker,
     KillWorkers,
+    PoisonKeys,
     KillSender,
     KillReceiver,
     FreezeDeliverers,
@@ -90,6 +91,7 @@ impl Scenario {
                 *workers = Clients::start(&databases.receiver_url(), &WORKERS, random);
                 Ok(())
             }
+            Fault::PoisonKeys => databases.poison_keys().await,
             Fault::KillSender => crash(&mut databases.sender, random).await,
             Fault::KillReceiver => crash(&mut databases.receiver, random).await,
             Fault::FreezeDeliverers => deployment.freeze_deliverers(databases).await,
@@ -122,10 +124,8 @@ impl Scenario {
         until_none(&self.databases.sender, "scheduled_events").await?;
         self.databases.until_caught_up().await?;
         until_none(&self.databases.receiver, "received_events").await?;
-        let history = History::read(&self.databases).await?;
-        let describe = |(anomaly, cases): (_, Vec<String>)| format!("{} {anomaly:?}, first {}", cases.len(), cases[0]);
-        let anomalies: Vec<_> = history.anomalies().into_iter().map(describe).collect();
-        ensure!(anomalies.is_empty(), "anomalies:\n{}", anomalies.join("\n"));
+        let history = History::read(&self.databases.sender, &self.databases.receiver, "outbox").await?;
+        history.check()?;
         Ok(history)
     }
 }

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error, NoTls, SimpleQueryMessage};
 use uuid::Uuid;
 
@@ -20,12 +21,18 @@ pub(crate) enum Role {
 }
 
 /// Clients that reconnect after an outage. Any other error fails the test.
+#[derive(Default)]
 pub(crate) struct Clients(JoinSet<Result<()>>);
 
 impl Clients {
     pub(crate) fn start(url: &str, roles: &[Role], random: &mut StdRng) -> Self {
+        Self::paced(url, roles, 0, random)
+    }
+
+    /// A sender rests for `rest_ms` after each of its steps, and a worker when it finds no event.
+    pub(crate) fn paced(url: &str, roles: &[Role], rest_ms: u64, random: &mut StdRng) -> Self {
         let url = format!("{url}?application_name=service");
-        Self(roles.iter().map(|role| run(url.clone(), *role, StdRng::from_rng(random))).collect())
+        Self(roles.iter().map(|role| run(url.clone(), *role, rest_ms, StdRng::from_rng(random))).collect())
     }
 
     /// Closes their sockets wherever they are in a transaction, as the death of their process would.
@@ -40,25 +47,32 @@ impl Clients {
     }
 }
 
-async fn run(url: String, role: Role, mut random: StdRng) -> Result<()> {
+async fn run(url: String, role: Role, rest_ms: u64, mut random: StdRng) -> Result<()> {
     // These SQLSTATE classes are connection exceptions and server shutdowns.
-    let is_outage = |error: &Error| error.code().is_none_or(|state| ["08", "57"].contains(&&state.code()[..2]));
+    let is_outage = |error: &Error| {
+        error.code().is_none_or(|state| {
+            ["08", "57"].contains(&&state.code()[..2]) || *state == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT
+        })
+    };
     loop {
-        match session(&url, role, &mut random).await {
+        match session(&url, role, rest_ms, &mut random).await {
             Err(error) if !is_outage(&error) => return Err(error).context(format!("a {role:?} failed")),
-            _ => pause(50).await,
+            _ => pause(rest_ms.max(50)).await,
         }
     }
 }
 
-async fn session(url: &str, role: Role, random: &mut StdRng) -> Result<(), Error> {
+async fn session(url: &str, role: Role, rest_ms: u64, random: &mut StdRng) -> Result<(), Error> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     let work = async {
         loop {
             match role {
                 Role::Depositor => deposit(&client, random).await?,
                 Role::Scheduler => race_a_timer(&client, random).await?,
-                Role::Worker => handle_events(&client, random).await?,
+                Role::Worker => handle_events(&client, rest_ms, random).await?,
+            }
+            if rest_ms > 0 && !matches!(role, Role::Worker) {
+                pause(rest_ms).await;
             }
         }
     };
@@ -95,7 +109,7 @@ async fn transact(client: &Client, calls: &str, random: &mut StdRng) -> Result<(
     client.batch_execute(if random.random_ratio(1, 8) { "ROLLBACK" } else { "COMMIT" }).await
 }
 
-async fn handle_events(client: &Client, random: &mut StdRng) -> Result<(), Error> {
+async fn handle_events(client: &Client, rest_ms: u64, random: &mut StdRng) -> Result<(), Error> {
     let limit = ["", "3", "20"][random.random_range(0..3)];
     let take = format!("BEGIN; SELECT seq, attempts, quote_literal(e) FROM received_events_take({limit}) e");
     let (mut statements, mut untried) = (Vec::new(), None);
@@ -109,7 +123,7 @@ async fn handle_events(client: &Client, random: &mut StdRng) -> Result<(), Error
     }
     if statements.is_empty() {
         client.batch_execute("COMMIT").await?;
-        pause(20).await;
+        pause(rest_ms.max(20)).await;
         return Ok(());
     }
     // If a key's next event were handed out too, to another worker or in this batch, it could now overtake this one.
@@ -119,14 +133,22 @@ async fn handle_events(client: &Client, random: &mut StdRng) -> Result<(), Error
     match (random.random_range(0..150), untried) {
         // An event fails only once, because the backoff doubles.
         (0, Some(seq)) => {
+            pause(random.random_range(0..400)).await;
             client.batch_execute("ROLLBACK").await?;
             client.batch_execute(&format!("SELECT received_events_fail({seq}, 'declined')")).await
+        }
+        (1, _) => client.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await,
+        // The handler hangs until PostgreSQL ends its session.
+        (2, _) => {
+            client.batch_execute("SET LOCAL idle_in_transaction_session_timeout = 300").await?;
+            pause(600).await;
+            client.batch_execute("COMMIT").await
         }
         (0..20, _) => client.batch_execute("ROLLBACK").await,
         _ => client.batch_execute("COMMIT").await,
     }
 }
 
-async fn pause(milliseconds: u64) {
+pub(crate) async fn pause(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }

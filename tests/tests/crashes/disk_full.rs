@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_kit::{PATIENCE, Program, program, tool, wait_for};
+use pillion_test_kit::{PATIENCE, Pillion, Program, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::cluster::{Kind, pillion_command};
 use pillion_tests::proxy::Proxy;
@@ -97,4 +97,31 @@ async fn a_full_disk_of_the_broker_loses_and_repeats_nothing_once_there_is_room(
     writers.more(200).await?;
     let rows = writers.stop().await?;
     reader.expect(&rows, PATIENCE).await.with_context(|| connector.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn as_root_a_resynchronization_that_would_fill_the_disk_is_only_reported() -> Result<()> {
+    let (folder, postgres) = (tempfile::tempdir()?, Server::start().await?);
+    let disk = SmallDisk::at(folder.path()).await?.context("mount namespaces are not allowed")?;
+    let advertised = HeldPort::any()?;
+    let proxy = Proxy::kafka(advertised.address()).await?;
+    let command =
+        pillion_command(disk.enter()?, &folder.path().join("data"), "127.0.0.1:0", advertised.address(), &proxy);
+    let _broker = Program::start("pillion broker", command).await?;
+    // The table takes 1 MB, and its records would take over 50 MB.
+    let sql = postgres.connect().await?;
+    sql.batch_execute("CREATE TABLE items (id int PRIMARY KEY); INSERT INTO items SELECT generate_series(1, 25000)")
+        .await?;
+    let settings = ["capture=tables", "table.include.list=items", "snapshot.mode=no_data", "resync.mode=always"];
+    let connector =
+        Pillion::connector(&postgres.url(), &proxy.address().to_string()).arg("--auto-init").set(settings).spawn()?;
+    pillion_test_kit::postgres::until_streaming(&sql, 1).await?;
+    sql.batch_execute("INSERT INTO items VALUES (0)").await?;
+    Pillion::new("consume pillion.public.items --read-committed --wait -n 1 -b")
+        .arg(proxy.address().to_string())
+        .succeed()
+        .await?;
+    sql.batch_execute("ALTER TABLE items ADD flag bool DEFAULT true").await?;
+    connector.log_with("may not fit on the brokers' disks").await.map(drop)
 }

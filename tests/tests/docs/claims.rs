@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use pillion_test_kit::Pillion;
+use pillion_test_postgres::HeldPort;
+
 use crate::root;
 
 fn read(path: &str) -> String {
@@ -87,6 +90,24 @@ fn append_sources(folder: &Path, sources: &mut String) {
     }
 }
 
+#[test]
+fn each_accident_names_tests_that_exist() {
+    let (operations, tested) = (read("docs/operations.md"), read("docs/tested.md"));
+    let tests = rows(section(&tested, "Accidents"));
+    assert_eq!(
+        tests.len(),
+        rows(section(&operations, "Accidents")).len(),
+        "each accident needs a row in docs/tested.md"
+    );
+    let mut sources = read("Makefile");
+    append_sources(&root().join("tests/tests"), &mut sources);
+    append_sources(&root().join("broker/tests"), &mut sources);
+    for name in tests.iter().flat_map(|row| row[2].split('`').skip(1).step_by(2)) {
+        let forms = [format!("fn {name}("), format!(" {name} => "), format!("\n{}:", name.trim_start_matches("make "))];
+        assert!(forms.iter().any(|form| sources.contains(form)), "{name} is no test, event or target");
+    }
+}
+
 /// Whether the parts of `message` between its `…` appear in `line`, in order.
 fn contains_message(line: &str, message: &str) -> bool {
     message.split('…').try_fold(line, |rest, part| Some(rest.split_once(part)?.1)).is_some()
@@ -114,4 +135,25 @@ fn a_message_matches_only_with_all_its_parts_in_order() {
     assert!(contains_message(line, "slot … is at …"));
     assert!(!contains_message(line, "slot … stands at …"));
     assert!(!contains_message(line, "is at … slot {"));
+}
+
+/// docs/backups.md sends the reader to `pillion status` during the wait.
+#[tokio::test]
+async fn status_names_only_the_restore_that_an_empty_node_waits_for() -> anyhow::Result<()> {
+    let (folder, broker, console, database) =
+        (tempfile::tempdir()?, HeldPort::any()?, HeldPort::any()?, HeldPort::any()?);
+    let settings = format!(
+        "listeners = 'PLAINTEXT://{}'\nui.listen = '{}'\nbackup = {{ url = 'unmounted/backups', restore = 'if-empty' }}\n\
+         [subscription.billing]\ntopics = ['orders']\npostgres.url = 'postgresql://billing@{}/billing'",
+        broker.address(),
+        console.address(),
+        database.address()
+    );
+    std::fs::write(folder.path().join("pillion.toml"), settings)?;
+    let command = |line| Pillion::new(line).arg("--config=pillion.toml").env_clear().current_dir(folder.path());
+    let mut node = command("run").spawn()?;
+    node.log_with("the start waits").await?;
+    let status = command("status").fail().await?;
+    assert!(status.contains("1 problem\n") && status.contains("[directory-empty]"), "{status}");
+    node.terminate().await
 }

@@ -236,7 +236,9 @@ async fn ready(
     // Of a line that is still being written, nobody answers at what is there.
     let Some(Some(console)) = console else { return Ok(None) };
     let answer = http::request(console, "GET", path, &[], None).await;
-    let is_ready = answer.is_ok_and(|answer| answer.status == 200);
+    // A broker on a new volume serves `pillion recover`, but is not ready before it.
+    let awaits_recovery = |text: &str| path.ends_with("part=broker") && text.contains("its data directory was empty");
+    let is_ready = answer.is_ok_and(|answer| answer.status == 200 || awaits_recovery(&answer.text));
     // Its address comes last, on standard output.
     let is_whole = broker.is_some() || !has_broker;
     Ok((is_ready && is_whole).then(|| (broker.map(str::to_owned), console.to_owned())))

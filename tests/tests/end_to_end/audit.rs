@@ -199,7 +199,8 @@ async fn an_absence_with_a_possible_explanation_is_unverifiable() -> Result<()> 
     outbox.client.batch_execute(publication).await?;
     outbox.broker.cli("topic create outbox.event.state --config cleanup.policy=compact").succeed().await?;
     let mut connector = outbox.connect(&[]).await?;
-    outbox.insert(1..=2, "order").await?;
+    let old = "INSERT INTO outbox SELECT n, 'order', 'key', 'Placed', '', now() - interval '1 year' FROM generate_series(1, 2) n";
+    outbox.client.batch_execute(old).await?;
     outbox.insert(3..=3, "order").await?;
     outbox.until_delivered(3).await?;
     outbox.lose(4..=4, "order").await?;
@@ -313,4 +314,25 @@ async fn doctor_and_a_polling_connector_agree_on_its_progress() -> Result<()> {
     outbox.expect_ready(&[]).await?;
     outbox.client.batch_execute("ALTER TABLE outbox ADD COLUMN sequence bigserial").await?;
     outbox.expect_refusal("was rewritten", "accept.timeline=true").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_is_repaired_in_an_emptied_topic_and_a_row_that_is_left_out_fails_the_repair() -> Result<()> {
+    let outbox = Outbox::new(&[]).await?;
+    outbox.client.batch_execute("ALTER TABLE outbox ALTER created_at SET DEFAULT clock_timestamp()").await?;
+    outbox.broker.cli("topic create outbox.event.state --config cleanup.policy=compact").succeed().await?;
+    let mut connector = outbox.connect(&[]).await?;
+    outbox.insert(1..=1, "order").await?;
+    outbox.until_delivered(1).await?;
+    connector.terminate().await?;
+    outbox.until_idle().await?;
+    outbox.broker.cli("topic records delete --partition 0 --before 1").arg(TOPIC).succeed().await?;
+    outbox.client.batch_execute("DELETE FROM outbox; SELECT pg_drop_replication_slot('pillion')").await?;
+    outbox.insert(2..=3, "order").await?;
+    outbox.insert(4..=4, "state").await?;
+
+    let mut connector = outbox.connect(&["--adopt-slot"]).await?;
+    let failures = ["4: it may be missing, but compaction may have removed the event"];
+    outbox.expect(&["--repair"], 1, json!({ "missing": 2, "repaired": 2, "repairFailures": failures })).await?;
+    connector.terminate().await
 }

@@ -46,6 +46,11 @@ impl Scene {
 
     /// Starts a connector. `settings` take precedence over those of the scene.
     fn capture(&self, settings: &[(&str, &str)]) -> Result<Program> {
+        self.configured(Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init"), settings)
+            .spawn()
+    }
+
+    fn configured(&self, command: Pillion, settings: &[(&str, &str)]) -> Pillion {
         let defaults = [
             ("key.format", "avro"),
             ("value.format", "avro"),
@@ -53,9 +58,8 @@ impl Scene {
             ("schema.registry.ssl.ca.location", self.registry.certificate.path().to_str().unwrap()),
             ("basic.auth.user.info", USER_INFO),
         ];
-        let connector = Pillion::connector(&self.postgres.url(), self.broker.address());
         let settings = defaults.iter().chain(settings).map(|(key, value)| format!("{key}={value}"));
-        connector.args(["--auto-init", "--table=public.items", "--capture=tables"]).set(settings).spawn()
+        command.args(["--table=public.items", "--capture=tables"]).set(settings)
     }
 
     /// The next record's decoded key and value.
@@ -103,6 +107,10 @@ async fn changes_are_published_in_avro_and_a_new_column_registers_a_new_version(
     let (_, value) = scene.next(&capture).await?;
     assert_eq!(json!([value["op"], value["before"]["id"], value["after"]]), json!(["d", 2, null]));
     assert_eq!(scene.next(&capture).await?, (json!({ "id": 2 }), Value::Null));
+    // The audit does not register the schema that no record has yet.
+    scene.client.batch_execute("ALTER TABLE items ADD note text").await?;
+    let audit = scene.configured(scene.broker.cli("cdc audit --postgres").arg(scene.postgres.url()), &[]);
+    assert!(audit.output().await?.1.contains("1 unverifiable"));
     assert_eq!([KEYS, VALUES].map(|subject| scene.registry.state().subjects[subject].len()), [1, 2]);
     Ok(())
 }

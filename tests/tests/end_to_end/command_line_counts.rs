@@ -3,8 +3,9 @@
 use anyhow::Result;
 use pillion_client::{Client, ClientConfig, ProducerRecord, TransactionalConfig};
 use pillion_test_kit::postgres::Rows;
-use pillion_test_kit::{Pillion, Running, output, program, tool, wait_for};
+use pillion_test_kit::{PATIENCE, Pillion, Running, output, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
+use pillion_tests::proxy::{Fault, Proxy};
 use serde_json::Value;
 
 /// Writes each value to `events` in a transaction of its own, which is aborted if the value is `aborted`.
@@ -128,6 +129,34 @@ async fn one_dead_letter_counts_as_one_and_tables_hide_the_progress_topic() -> R
     assert_eq!(status[0]["deadLetters"], 1, "{status}");
     for (command, is_shown) in [("topic list", false), ("topic list --internal", true), ("topic list -J", true)] {
         assert_eq!(printed(&broker, command).await?.contains("__pillion-progress"), is_shown, "{command}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_expire_before_the_first_fetch_fail_only_a_read_from_their_offset() -> Result<()> {
+    const FETCH: i16 = 1;
+    for (from, log_start, expected) in
+        [("0", 2, (1, "")), ("start", 4, (0, "c\nd\n")), ("1h", 6, (0, "d\n")), ("start", 8, (0, ""))]
+    {
+        let port = HeldPort::any()?;
+        let proxy = Proxy::kafka(port.address()).await?;
+        let listener = format!("PROXIED://{}={}", port.address(), proxy.address());
+        let broker = Pillion::server("broker --listener").arg(listener).start().await?;
+        write(&broker, &["a", "b", "c", "d"]).await?;
+        let config = ClientConfig { bootstrap_servers: vec![broker.address().to_owned()], ..ClientConfig::default() };
+        let client = Client::connect(config).await?;
+        let fetch = proxy.trap(FETCH, 1, Fault::Hold);
+        let consume = Pillion::new(&format!("consume events -e --from {from} --bootstrap {}", proxy.address()));
+        let delete = async {
+            tokio::time::timeout(PATIENCE, fetch.sprung()).await?;
+            client.admin().delete_records("events", vec![(0, log_start)], PATIENCE).await?;
+            fetch.release();
+            Ok(())
+        };
+        let ((code, stdout, stderr), ()) = tokio::try_join!(consume.output(), delete)?;
+        assert_eq!((code, stdout.as_str()), expected, "{from}: {stderr}");
+        assert!(stderr.contains(if code == 0 { "were just deleted" } else { "out of range" }), "{stderr}");
     }
     Ok(())
 }

@@ -218,7 +218,7 @@ async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -
     secured.wait_for_records("outbox.event.order", 151, &second).await?;
     fails_with(as_operator("dead-letter dismiss --all"), GRANT).await?;
     let (code, _, note) = tool(("outbox", &password), "outbox prune --older-than 1d").output().await?;
-    assert!(code == 0 && note.contains(GRANT), "{note}");
+    assert!(code == 1 && note.contains(GRANT) && note.contains("--force"), "{note}");
 
     secured.admin(&format!("acl grant operator {GRANT}")).await?;
     assert!(as_operator("dead-letter dismiss --all").succeed().await?.starts_with("dismissed"));

@@ -174,7 +174,7 @@ async fn status_names_a_connector_that_was_paused_in_the_console() -> Result<()>
     });
     let (_, screen, error) = run(&command).await?;
     serving.abort();
-    assert!(screen.contains("connector orders was paused in the web console"), "{screen}{error}");
+    assert!(screen.contains("connector orders: paused in the web console"), "{screen}{error}");
     Ok(())
 }
 
@@ -188,6 +188,34 @@ async fn errors_have_no_terms_of_rust_or_its_libraries() -> Result<()> {
     ] {
         let (_, _, error) = run(command).await?;
         assert!(error.contains(expected), "{command}: {error}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slot_that_patroni_created_first_is_used_unless_it_may_hold_changes() -> Result<()> {
+    let server = Server::start_version(15, &[]).await?;
+    let (client, url) = (server.connect().await?, server.url());
+    client.batch_execute("SET application_name = 'Patroni heartbeat'").await?;
+    let create = "SELECT lsn::text FROM pg_create_logical_replication_slot('pillion', 'pgoutput')";
+    let created: String = client.query_one(create, &[]).await?.get(0);
+    client.batch_execute("CREATE TABLE customers AS SELECT 1; CREATE PUBLICATION other").await?;
+    let init = Pillion::new("outbox init --apply --postgres").arg(&url);
+    // First another publication protects the slot's position, and then the outbox table does.
+    for next in ["DROP PUBLICATION other, pillion_outbox", "DROP PUBLICATION pillion_outbox; DROP TABLE outbox"] {
+        init.succeed().await?;
+        let position = client.query_one("SELECT confirmed_flush_lsn::text FROM pg_replication_slots", &[]).await?;
+        assert_eq!(position.get::<_, String>(0), created);
+        client.batch_execute(next).await?;
+    }
+    init.succeed().await?;
+    client.batch_execute("INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'first', 'Placed', '1')").await?;
+    let running = Pillion::server("run --postgres").arg(&url).start().await?;
+    assert_eq!(running.cli("consume outbox.event.order --wait -n 1 -f %k").succeed().await?.trim(), "first");
+    let console = format!("ui.listen={}", running.console().await?);
+    for (on_gap, warns) in [("on.gap=stop", true), ("on.gap=recover", false)] {
+        let (_, report, _) = running.cli("doctor --postgres").arg(&url).set([on_gap, &console]).output().await?;
+        assert_eq!(report.contains("ignore_slots"), warns, "{report}");
     }
     Ok(())
 }

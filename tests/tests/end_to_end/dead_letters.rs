@@ -350,3 +350,32 @@ async fn the_copies_of_a_letter_without_a_topic_id_are_one_letter() -> Result<()
     assert_eq!(run("consume retry --read-committed -n 5").await?, "lost\nstored\na\nb\nforced\n");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_keeps_the_stored_row_and_the_rows_that_refer_to_it() -> Result<()> {
+    let outbox = Outbox::start().await?;
+    Pillion::new("outbox init --apply --role relay --postgres").arg(outbox.postgres.url()).succeed().await?;
+    let as_relay = outbox
+        .cli("dead-letter replay --all")
+        .args(["--postgres", &outbox.postgres.url().replace("//postgres", "//relay")]);
+    outbox.fail(1, "bad name", "'1'").await?;
+    let migration = "ALTER TABLE outbox ADD tenant int NOT NULL DEFAULT 7, ADD region int; ALTER TABLE outbox ALTER tenant DROP DEFAULT;
+        CREATE TABLE attachments (event uuid REFERENCES outbox ON DELETE CASCADE); UPDATE outbox SET aggregatetype = 't'";
+    outbox.sql.batch_execute(migration).await?;
+    as_relay.clone().args(["-c", "region=2", "-c", "id=00000000-0000-0000-0000-0000000000ff"]).succeed().await?;
+    outbox.sql.query_one("SELECT FROM outbox WHERE (aggregatetype, tenant, region) = ('t', 7, 2)", &[]).await?;
+
+    outbox.sql.batch_execute("ALTER TABLE outbox DROP tenant").await?;
+    outbox.fail(2, "bad name", "'2'").await?;
+    outbox
+        .sql
+        .batch_execute("INSERT INTO attachments SELECT id FROM outbox; UPDATE outbox SET aggregatetype = 't'")
+        .await?;
+    let (code, out, error) = as_relay.output().await?;
+    assert!(code == 1 && (out + &error).contains("GRANT SET ON PARAMETER"), "{error}");
+    outbox.sql.batch_execute("GRANT SET ON PARAMETER session_replication_role TO relay").await?;
+    as_relay.succeed().await?;
+    assert_eq!(outbox.sql.query("TABLE attachments", &[]).await?.len(), 2);
+    assert_eq!(outbox.audit().await?, json!([2, 0, 0]));
+    Ok(())
+}

@@ -127,6 +127,7 @@ async fn keys_are_translated() {
         ("slot.start.lsn=0/1", "snapshot", "never"),
         ("database.sslmode=verify-full", "database.sslmode", "verify-full"),
         ("producer.override.bootstrap.servers=k:1 producer.override.linger.ms=5", "bootstrap.servers", "k:1"),
+        ("producer.override.compression.type=lz4", "producer.compression.type", "lz4"),
         ("producer.override.security.protocol=SSL", "security.protocol", "SSL"),
         ("topic.creation.default.partitions=6 topic.creation.enable=true", "topic.creation.default.partitions", "6"),
         ("on.error=dead-letter errors.tolerance=all", "on.error", "dead-letter"),
@@ -153,7 +154,7 @@ async fn a_key_that_would_change_the_output_is_refused_by_name() {
         "connector.class=io.debezium.connector.mysql.MySqlConnector",
         "snapshot.mode=always",
         "column.mask.with.8.chars=public.events.payload",
-        "time.precision.mode=connect",
+        "time.precision.mode=exact",
         "skipped.operations=d,c",
         "schema.exclude.list=public",
         "extended.headers.enabled=true",
@@ -163,8 +164,6 @@ async fn a_key_that_would_change_the_output_is_refused_by_name() {
         "producer.override.ssl.engine.factory.class=invented-secret",
         "producer.override.sasl.kerberos.service.name=kafka",
         "transforms=",
-        "transforms.route.route.by.feild=kind",
-        "transforms.route.table.field.event.payload.id=other",
         "transforms.route.tracing.with.context.field.only=false",
         "database.option.of.the.driver=invented-secret",
     ] {
@@ -189,20 +188,49 @@ async fn converters_are_accepted_where_they_write_the_same_bytes() {
         connector_with(&lines).await.has(&[]);
     }
     for (lines, words) in [
-        (schemaless, "value.converter: it writes the payload as a quoted JSON string"),
-        (format!("{json} {expand}"), "value.converter: it wraps each value in a schema"),
         (format!("{text} {expand}"), "value.converter: "),
         ("value.converter=io.confluent.connect.avro.AvroConverter".to_owned(), "value.converter: "),
-        (json.replace("value", "key"), "key.converter: "),
+        (format!("{json} value.converter.schemas.enable=no"), "value.converter.schemas.enable: "),
         (json.replace("value", "header"), "header.converter: "),
     ] {
         connector_with(&lines).await.is_refused_with(words);
     }
     let server = as_server(&format!("{CONNECTOR}{expand}")) + "debezium.format.value=json\n";
-    read("a.properties", &server).await.is_refused_with("debezium.format.value: ");
+    read("a.properties", &server).await.has(&[("value.converter", "json")]);
     read("a.properties", server + "debezium.format.schemas.enable=false\ndebezium.format.key=simplestring")
         .await
         .has(&[]);
+}
+
+#[tokio::test]
+async fn the_workers_converters_apply_where_the_file_names_none() {
+    let worker = ["--set", "key.converter=json", "--set", "value.converter=json"];
+    let file = format!("{CONNECTOR}key.converter=org.apache.kafka.connect.storage.StringConverter");
+    let outcome = read_with("c.properties", file, &worker, &[]).await;
+    outcome.has(&[("key.converter", "plain"), ("value.converter", "json")]);
+    assert!(!outcome.stderr.contains("not in the file"), "{}", outcome.stderr);
+}
+
+#[tokio::test]
+async fn options_that_may_have_no_effect_only_warn() {
+    for line in [
+        "transforms.route.route.by.feild=kind",
+        "transforms.route.table.field.event.payload.id=other",
+        "time.precision.mode=connect",
+    ] {
+        let outcome = connector_with(line).await;
+        outcome.has(&[]);
+        assert!(
+            outcome.stderr.contains(&format!("{} is ignored", line.split_once('=').unwrap().0)),
+            "{}",
+            outcome.stderr
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_strimzi_resource_is_refused_with_the_command_that_exports_it() {
+    read("c.yaml", "apiVersion: kafka.strimzi.io/v1beta2\nkind: KafkaConnector\n").await.is_refused_with("kubectl get");
 }
 
 #[tokio::test]
@@ -306,6 +334,7 @@ async fn a_file_without_the_router_captures_tables() {
         ("slot.name", "debezium"),
         ("publication.name", "dbz_publication"),
         ("topic.prefix", "shop"),
+        ("resync.mode", "report"),
         ("schema.name.adjustment.mode", "none"),
         ("field.name.adjustment.mode", "none"),
     ];
@@ -321,6 +350,7 @@ async fn a_file_without_the_router_captures_tables() {
     }
     for (lines, expected) in [
         ("field.name.adjustment.mode=avro".to_owned(), &[("field.name.adjustment.mode", "avro")][..]),
+        ("resync.mode=auto".to_owned(), &[("resync.mode", "auto")]),
         ("poll.interval.ms=5".to_owned(), &defaults[..]),
         (
             "table.include.list= schema.whitelist=a".to_owned(),

@@ -355,6 +355,22 @@ async fn timers_and_received_events_outlast_a_prisma_migration_but_not_its_reset
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_that_fails_while_its_tables_are_empty_repeats_no_event() -> Result<()> {
+    let dev = Dev::start("").await?;
+    dev.sql(&event("1")).await?;
+    assert_eq!(dev.received_after_timer().await?, "1t");
+    dev.sql(
+        "lock received_events_owner; delete from received_events_owner; delete from received_events_offsets;
+        delete from received_events_ids; alter table received_events_owner add constraint refusal check (false)",
+    )
+    .await?;
+    dev.running.log_with("the subscription has failed").await?;
+    dev.sql("alter table received_events_owner drop constraint refusal").await?;
+    assert_eq!(dev.received_after_timer().await?, "t");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_developers_views_keys_and_columns_neither_block_prisma_nor_lose_values() -> Result<()> {
     let dev = Dev::start("").await?;
     dev.sql("create schema audit; create table audit.seen (id uuid references outbox)").await?;

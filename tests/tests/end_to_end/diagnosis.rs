@@ -8,17 +8,21 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio_postgres::Client;
 
-struct Scene {
-    client: Client,
-    postgres: Server,
+pub(crate) struct Scene {
+    pub(crate) client: Client,
+    pub(crate) postgres: Server,
     directory: TempDir,
     broker: HeldPort,
     _console: HeldPort,
 }
 
 impl Scene {
-    async fn new(settings: &str) -> Result<Self> {
-        let (postgres, directory) = (Server::start().await?, tempfile::tempdir()?);
+    pub(crate) async fn new(settings: &str) -> Result<Self> {
+        Self::on(Server::start().await?, settings).await
+    }
+
+    pub(crate) async fn on(postgres: Server, settings: &str) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
         let (broker, console) = (HeldPort::any()?, HeldPort::any()?);
         let (url, listener, page) = (postgres.url(), broker.address(), console.address());
         let file = format!(
@@ -28,20 +32,20 @@ impl Scene {
         Ok(Self { client: postgres.connect().await?, postgres, directory, broker, _console: console })
     }
 
-    fn command(&self, line: &str) -> Pillion {
+    pub(crate) fn command(&self, line: &str) -> Pillion {
         Pillion::new(line)
             .envs([("PILLION_CONFIG", "pillion.toml"), ("PILLION_LOG", "info")])
             .current_dir(&self.directory)
     }
 
-    async fn run(&self, flags: &str) -> Result<Running> {
+    pub(crate) async fn run(&self, flags: &str) -> Result<Running> {
         let running = self.command(&format!("run {flags}")).start().await?;
         running.until_ready().await?;
         Ok(running)
     }
 
     /// Waits until a command prints `text`, and returns its exit code.
-    async fn reports(&self, line: &str, text: &str) -> Result<i32> {
+    pub(crate) async fn reports(&self, line: &str, text: &str) -> Result<i32> {
         let last = std::cell::RefCell::new(String::new());
         let check = || async {
             let (code, stdout, stderr) = self.command(line).output().await?;
@@ -72,7 +76,10 @@ async fn a_bad_row_is_reported_from_the_console_the_data_directory_or_the_slot()
 
     Rows::of("Order Line").insert(&scene.client).await?;
     assert_eq!(scene.reports("doctor --set log.dirs=elsewhere", "failed   connector     failed: row 1").await?, 1);
-    assert_eq!(scene.reports("doctor --set ui.listen=none", "failed   connector     failed: row 1").await?, 1);
+    assert_eq!(
+        scene.reports("doctor --set ui.listen=none", "failed   connector     not running: failed: row 1").await?,
+        1
+    );
     assert_eq!(scene.reports(&format!("doctor {BLIND}"), "blocked: row 1").await?, 1);
     assert_eq!(scene.reports(&format!("status {BLIND}"), "on.error=dead-letter").await?, 0);
     running.terminate().await?;

@@ -7,6 +7,7 @@ mod copy;
 mod migration;
 mod plan;
 mod run;
+mod sink;
 mod tables;
 
 use std::path::PathBuf;

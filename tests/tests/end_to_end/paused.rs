@@ -58,7 +58,7 @@ async fn a_refused_row_pauses_only_its_connector_until_the_cause_is_fixed() -> R
     assert_eq!(output(&["health", "--console", console, "--allow-paused"]).await?.0, 0);
     let status = pillion.cli(&format!("status --console {console} --postgres {}", postgres.url()));
     let screen = status.succeed().await?;
-    assert!(screen.contains("connector default failed "), "{screen}");
+    assert!(screen.contains("critical  connector default: failed: row 1"), "{screen}");
     let document = status.arg("--json").json().await?;
     let reason = document["connectors"][0]["paused"]["reason"].as_str();
     assert!(reason.is_some_and(|reason| reason.contains("max.message.bytes")), "{document}");

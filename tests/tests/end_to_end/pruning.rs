@@ -30,7 +30,7 @@ impl Outbox {
     /// Inserts a row that is older than any retention.
     async fn insert_old(&self, route: &str, key: &str) -> Result<()> {
         let columns = "outbox (id, aggregatetype, aggregateid, type, payload, created_at)";
-        let values = format!("(gen_random_uuid(), '{route}', '{key}', 'T', '1', '2000-01-01')");
+        let values = format!("(gen_random_uuid(), '{route}', '{key}', 'T', '1', now() - interval '9000 days')");
         Ok(self.sql.batch_execute(&format!("INSERT INTO {columns} VALUES {values}")).await?)
     }
 
@@ -50,8 +50,9 @@ impl Outbox {
         self.until_keys(run, keys).await
     }
 
+    /// Further flags may follow the `brokers`.
     fn prune(&self, brokers: &str) -> Pillion {
-        Pillion::new("outbox prune --older-than 1d -b").args([brokers, "--postgres", &self.postgres.url()])
+        Pillion::new(&format!("outbox prune --older-than 1d -b {brokers} --postgres")).arg(self.postgres.url())
     }
 
     /// Repeats `outbox prune` until exactly `keys` are left, and returns its last notes. An older open transaction, such
@@ -193,7 +194,7 @@ async fn retention_keeps_the_rows_that_were_written_without_a_slot() -> Result<(
     outbox.insert_old("order", "backlog").await?;
     let mut run = outbox.server(&[RETENTION]).start().await?;
     outbox.assert_kept(&run, "first", UNPROVEN).await?;
-    outbox.sql.batch_execute("ALTER TABLE outbox ADD salt float8 DEFAULT random()").await?;
+    outbox.sql.batch_execute("ALTER TABLE outbox ALTER created_at TYPE timestamptz USING created_at + '1 day'").await?;
     outbox.assert_kept(&run, "first", "their table was rewritten").await?;
     outbox.prune_to(run.address(), "").await?;
     run.terminate().await?;
@@ -204,7 +205,10 @@ async fn retention_keeps_the_rows_that_were_written_without_a_slot() -> Result<(
     run.kill().await?;
     outbox.insert_old("order", "backlog").await?;
     let run = outbox.server(&[RETENTION]).start().await?;
-    outbox.assert_kept(&run, "gap", UNPROVEN).await
+    outbox.assert_kept(&run, "gap", UNPROVEN).await?;
+    let notes = outbox.prune_to(&format!("{} --force", run.address()), "gap").await?;
+    assert!(notes.contains("they may be in a gap"), "{notes}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -217,7 +221,6 @@ async fn retention_deletes_the_rows_of_earlier_runs_unless_one_could_skip() -> R
     outbox.insert_old("bad name", "letter").await?;
     outbox.insert_old("order", "streamed").await?;
     until_published(&run, "streamed").await?;
-    run.cli("topic alter outbox.dead-letter --set retention.ms=-1").succeed().await?;
     run.cli("dead-letter dismiss --all").succeed().await?;
     run.kill().await?;
     let mut run = outbox.server(&[RETENTION]).start().await?;
@@ -244,7 +247,8 @@ async fn retention_keeps_the_rows_of_letters_that_are_gone() -> Result<()> {
         outbox.until_keys(&run, "bad").await?;
         run.cli(removal).succeed().await?;
         outbox.assert_kept(&run, "bad", UNPROVEN).await?;
-        outbox.prune_to(run.address(), "").await?;
+        assert!(outbox.prune_to(run.address(), "bad").await?.contains("may have expired"));
+        outbox.prune_to(&format!("{} --force", run.address()), "").await?;
         run.terminate().await?;
     }
     Ok(())
@@ -373,13 +377,34 @@ async fn the_command_keeps_the_rows_that_an_unreadable_letter_may_lack() -> Resu
     {
         outbox.insert_old("bad name", "small").await?;
         outbox.insert_old("order", "good").await?;
-        let notes = outbox.prune_to(&address, "escaped large").await?;
+        assert!(outbox.prune(&address).fail().await?.contains("--force"));
+        assert_eq!(outbox.keys().await?, "escaped good large small");
+        let notes = outbox.prune_to(&format!("{address} --force"), "escaped large").await?;
         assert!(notes.contains("too large for a dead letter") && notes.contains(note), "{notes}");
     }
     let replay = run.cli("dead-letter replay --all -c aggregatetype=order --postgres").arg(outbox.postgres.url());
     replay.succeed().await?;
     outbox.prune_to(run.address(), "").await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_names_the_permission_that_an_operator_lacks() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.insert_old("bad name", "bad").await?;
+    outbox.insert_old("order", "good").await?;
+    let acls = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "ui.login=false"];
+    let mut run = outbox.server(&acls).set(["super.users=User:ANONYMOUS", "on.error=dead-letter"]).start().await?;
+    until_published(&run, "good").await?;
+    run.cli("acl grant ANONYMOUS --dead-letters outbox.dead-letter").succeed().await?;
+    run.cli("acl grant ANONYMOUS --operation alter --cluster").succeed().await?;
+    run.terminate().await?;
+
+    let run = outbox.server(&acls).set(["on.error=dead-letter"]).start().await?;
+    let refusal = outbox.prune(run.address()).fail().await?;
+    assert!(refusal.contains("needs Read on __pillion-progress-"), "{refusal}");
+    run.cli("acl grant ANONYMOUS --operation read --topic __pillion-progress-*").succeed().await?;
+    outbox.prune_to(run.address(), "bad").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -437,4 +462,50 @@ async fn retention_keeps_the_rows_that_no_backup_has() -> Result<()> {
     outbox.until_keys(&run, "new").await?;
     backup.succeed().await?;
     outbox.until_keys(&run, "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_keeps_the_row_of_an_expired_letter() -> Result<()> {
+    for delivery in ["delivery=exactly-once", "delivery=at-least-once"] {
+        let outbox = Outbox::new().await?;
+        let run = outbox.server(&["on.error=dead-letter", delivery]).start().await?;
+        outbox.insert_old("bad name", "bad").await?;
+        outbox.insert_old("order", "good").await?;
+        outbox.prune_to(run.address(), "bad").await?;
+        run.cli("topic records delete outbox.dead-letter --before end").succeed().await?;
+        assert!(outbox.prune_to(run.address(), "bad").await?.contains("may have expired"));
+        outbox.prune_to(&format!("{} --force", run.address()), "").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_an_earlier_row_that_is_updated() -> Result<()> {
+    for is_watching in [true, false] {
+        let outbox = Outbox::new().await?;
+        outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
+        outbox.insert_old("order", "early").await?;
+        Pillion::new("outbox init --apply --postgres").arg(outbox.postgres.url()).succeed().await?;
+        let update = "UPDATE outbox SET type = 'U'; SELECT pg_stat_force_next_flush()";
+        if !is_watching {
+            outbox.sql.batch_execute(update).await?;
+        }
+        let run = outbox.server(&[RETENTION]).start().await?;
+        outbox.assert_kept(&run, "early", UNPROVEN).await?;
+        outbox.sql.batch_execute(update).await?;
+        outbox.assert_kept(&run, "early", UNPROVEN).await?;
+        if is_watching {
+            outbox.sql.batch_execute("UPDATE outbox SET created_at = now() - interval '9000 days'").await?;
+            // The rows that are present when the update is noticed are kept too.
+            let inserted = std::cell::Cell::new(0);
+            let has_pruned = || async {
+                outbox.insert_old("order", "new").await?;
+                inserted.set(inserted.get() + 1);
+                Ok((outbox.keys().await?.matches("new").count() < inserted.get()).then_some(()))
+            };
+            wait_for("a later row to be pruned", has_pruned).await?;
+            assert!(outbox.keys().await?.starts_with("early"));
+        }
+    }
+    Ok(())
 }

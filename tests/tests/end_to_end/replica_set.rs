@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::postgres::{Rows, until_streaming};
 use pillion_test_kit::{PATIENCE, Pillion, Program, Running, output, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
+use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::{self, Writers};
 use serde_json::Value;
@@ -22,6 +23,8 @@ struct Node {
 /// The nodes' ids are their indexes.
 struct Set {
     postgres: Server,
+    /// The database of the members that start from now on.
+    url: String,
     nodes: Vec<Node>,
     /// The logs of the processes that have ended.
     logs: String,
@@ -33,16 +36,13 @@ impl Set {
             let (listener, peer_listener) = (HeldPort::any()?, HeldPort::any()?);
             Ok(Node { data: tempfile::tempdir()?, listener, peer_listener, running: None })
         };
-        Ok(Self {
-            postgres: Server::start().await?,
-            nodes: (0..3).map(node).collect::<Result<_>>()?,
-            logs: String::new(),
-        })
+        let postgres = Server::start().await?;
+        Ok(Self { url: postgres.url(), postgres, nodes: (0..3).map(node).collect::<Result<_>>()?, logs: String::new() })
     }
 
     async fn start_with(&mut self, id: usize, flags: &[String]) -> Result<()> {
         let node = &mut self.nodes[id];
-        let run = Pillion::server(&format!("run --auto-init --postgres {} --set=node.id={id}", self.postgres.url()));
+        let run = Pillion::server(&format!("run --auto-init --postgres {} --set=node.id={id}", self.url));
         node.running = Some(run.listen(node.listener.address()).data(&node.data).args(flags).start().await?);
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Set {
 
     async fn start_member(&mut self, id: usize, more_flags: &[String]) -> Result<()> {
         let flags = [
-            format!("--cluster={}", self.postgres.url()),
+            format!("--cluster={}", self.url),
             format!("--set=cluster.listener={}", self.nodes[id].peer_listener.address()),
             // A busy machine should not cause elections. A killed leader is noticed by its closed port.
             "--set=cluster.session.timeout.ms=6000".to_owned(),
@@ -179,6 +179,88 @@ async fn the_outbox_is_published_exactly_once_through_a_killed_leader_and_a_roll
     set.finish(outcome).await
 }
 
+async fn upgrade(set: &mut Set) -> Result<()> {
+    let address = |server: &Server| ([127, 0, 0, 1], server.port()).into();
+    let mut proxies = Vec::new();
+    for id in 0..3 {
+        proxies.push(Proxy::raw(address(&set.postgres)).await?);
+        set.url = format!("postgresql://postgres@{}/postgres", proxies[id].address());
+        set.start_member(id, &["--set=on.gap=recover".into()]).await?;
+        set.node(id)?.until_ready().await?;
+    }
+    let point = |id: usize, server: &Server| {
+        proxies[id].redirect(address(server));
+        proxies[id].cut();
+    };
+    let write = async |server: &Server, prefix| {
+        let writers = Writers::of_keys(prefix, &server.url(), 2, Duration::from_millis(5));
+        writers.more(10).await?;
+        writers.stop().await?;
+        writers::rows(&server.connect().await?).await
+    };
+    let leader = set.leader().await?;
+    let addresses = Vec::from_iter(set.nodes.iter().map(|node| node.listener.address().to_string())).join(",");
+    let mut reader = Reader::of(&addresses, 1)?;
+    until_streaming(&set.postgres.connect().await?, 1).await?;
+    reader.read_all(&write(&set.postgres, "before").await?, PATIENCE).await?;
+    // A recovery needs a stored horizon, which any open transaction at the connector's start delays.
+    let query = "SELECT system_identifier FROM pg_control_system()";
+    let system: i64 = set.postgres.connect().await?.query_one(query, &[]).await?.get(0);
+    let anchor = set.node(leader)?.cli("consume --read-committed --header anchor --count 1 -f %o --timeout 60s");
+    anchor.arg(format!("__pillion-progress-{system}-pillion")).succeed().await?;
+
+    // A majority finds a clone, which must not become the arbiter.
+    let clone = set.postgres.restore_dump().await?;
+    (0..3).filter(|id| *id != leader).for_each(|id| point(id, &clone));
+    let sql = clone.connect().await?;
+    let noticed = "SELECT FROM pillion_replica_sets WHERE json_array_length(document::json->'notices') = 2";
+    wait_for("the notices", || async { Ok(sql.query_opt(noticed, &[]).await?) }).await?;
+    for id in (0..3).filter(|id| *id != leader) {
+        set.until_response_has(id, "/api/replica-set", "another PostgreSQL server").await?;
+    }
+
+    proxies[leader].set_open(false);
+    proxies[leader].cut();
+    until_streaming(&set.postgres.connect().await?, 0).await?;
+    write(&set.postgres, "gap").await?;
+    set.postgres = set.postgres.upgrade().await?;
+    ensure!(sql.query_opt(noticed, &[]).await?.is_some(), "the set has moved to the clone");
+    (0..3).for_each(|id| point(id, &set.postgres));
+    proxies[leader].set_open(true);
+    reader.read_all(&write(&set.postgres, "after").await?, PATIENCE).await?;
+    // Another member would refuse to finish the recovery, because its proxy gives the database another address.
+    set.node(leader)?.log_with("the outbox has been recovered").await?;
+    for id in 0..3 {
+        set.until_response_has(id, "/api/replica-set", r#""arbiterProblem":null"#).await?;
+    }
+    set.end(set.leader().await?, Program::kill).await?;
+    reader.expect(&write(&set.postgres, "elected").await?, PATIENCE).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_set_ignores_a_clone_and_follows_pg_upgrade_without_a_repair() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = upgrade(&mut set).await;
+    set.finish(outcome).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_members_loss_is_a_problem_of_the_others_until_it_is_dismissed() -> Result<()> {
+    let mut set = Set::new().await?;
+    for id in 0..2 {
+        set.start(id).await?;
+    }
+    set.leader().await?;
+    std::fs::write(set.nodes[1].data.path().join("pillion-loss-0000abcd"), "")?;
+    set.until_response_has(0, "/api/overview", r#"{"kind":"member","name":"1"}"#).await?;
+    assert_eq!(set.node(0)?.get("/problemz").await?.status, 503);
+    set.node(1)?.cli("dismiss 0000abcd --console").arg(set.node(1)?.console().await?).succeed().await?;
+    for id in 0..2 {
+        set.until_response_has(id, "/problemz", "ok").await?;
+    }
+    set.finish(Ok(())).await
+}
+
 async fn prune(set: &mut Set) -> Result<()> {
     for id in 0..3 {
         set.start_member(id, &["--set=outbox.retention.ms=1000".into(), "--set=on.error=dead-letter".into()]).await?;
@@ -187,7 +269,7 @@ async fn prune(set: &mut Set) -> Result<()> {
     for round in 1..=2_i64 {
         let leader = set.leader().await?;
         set.node(leader)?.until_ready().await?;
-        pillion_test_kit::postgres::until_streaming(&sql, 1).await?;
+        until_streaming(&sql, 1).await?;
         Rows::of("bad name").insert(&sql).await?;
         Rows::of("order").insert(&sql).await?;
         let is_pruned = format!("SELECT FROM outbox HAVING count(*) = {round} AND every(aggregatetype = 'bad name')");
@@ -327,5 +409,54 @@ async fn capture_many_tables(set: &mut Set) -> Result<()> {
 async fn a_member_writes_whole_progress_records_that_an_earlier_release_can_continue_from() -> Result<()> {
     let mut set = Set::new().await?;
     let outcome = capture_many_tables(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn damage_the_only_copy(set: &mut Set) -> Result<()> {
+    let flags = ["--set=cluster.size=2".to_owned(), "--set=log.journal.bytes=0".to_owned()];
+    for id in 0..2 {
+        set.start_member(id, &flags).await?;
+        set.leader().await?;
+    }
+    set.end(1, Program::terminate).await?;
+    set.leader().await?;
+    for _ in 0..2 {
+        set.node(0)?.cli("produce orders").input("acknowledged\n").succeed().await?;
+    }
+    set.end(0, Program::kill).await?;
+    let segment = set.nodes[0].data.path().join("orders-0/00000000000000000000.log");
+    let mut bytes = std::fs::read(&segment)?;
+    bytes[70] ^= 1;
+    std::fs::write(segment, bytes)?;
+    for id in 0..2 {
+        set.start_member(id, &flags).await?;
+    }
+    set.until_response_has(0, "/api/overview", "records-discarded").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_in_the_only_copy_of_acknowledged_records_is_a_problem() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = damage_the_only_copy(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn found_a_second_set(set: &mut Set) -> Result<()> {
+    set.start(0).await?;
+    set.leader().await?;
+    set.end(0, Program::terminate).await?;
+    set.postgres.connect().await?.batch_execute("DELETE FROM pillion_replica_sets").await?;
+    set.start(1).await?;
+    set.leader().await?;
+    let line = format!("broker --set=node.id=0 --set=cluster.listener=127.0.0.1:0 --cluster={}", set.postgres.url());
+    let refusal = Pillion::server(&line).listen("127.0.0.1:0").data(&set.nodes[0].data).fail().await?;
+    ensure!(refusal.contains("belongs to cluster"), "{refusal}");
+    set.until_response_has(1, "/api/overview", "records-stranded").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_set_beside_a_member_with_data_is_a_problem() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = found_a_second_set(&mut set).await;
     set.finish(outcome).await
 }

@@ -99,7 +99,7 @@ async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()>
         assert_eq!((deleted_in, &delete["op"], &delete["before"]["id"]), (read_in, &json!("d"), &json!(id)));
         assert!(delete["source"]["lsn"].as_u64() > read["source"]["lsn"].as_u64());
     }
-    assert_eq!(setup.count("d").await?, 5);
+    assert_eq!((setup.count("r").await?, setup.count("d").await?), (6, 5));
     running.terminate().await
 }
 
@@ -200,6 +200,12 @@ async fn no_key_is_deleted_if_a_row_may_only_look_deleted() -> Result<()> {
         ("schemas.enable=true", "ALTER TABLE items ALTER id TYPE bigint", "keys in an earlier encoding"),
         ("schemas.enable=false", "ALTER TABLE items ALTER id TYPE text", "keys in an earlier encoding"),
         ("schemas.enable=false", "ALTER TABLE items ALTER id TYPE numeric(9,2)", "keys in an earlier encoding"),
+        (
+            "schemas.enable=false",
+            "ALTER TABLE items DROP CONSTRAINT items_pkey, ADD PRIMARY KEY (name, id)",
+            "keys in an earlier encoding",
+        ),
+        ("skipped.operations=t", "TRUNCATE items", "left rows unpublished"),
         ("on.error=skip", "ALTER TABLE items ADD grid int[] DEFAULT '{{1},{2}}'", "left rows unpublished"),
         ("message.key.columns=public.items:name", "TRUNCATE items", "the record key is not unique"),
     ];
@@ -216,6 +222,9 @@ async fn no_key_is_deleted_if_a_row_may_only_look_deleted() -> Result<()> {
         setup.run(migration).await?;
         let mut running = setup.spawn()?;
         until_logged(&running, reason).await?;
+        if setting == "skipped.operations=t" {
+            setup.command("cdc audit --repair").fail().await?;
+        }
         running.terminate().await?;
         assert_eq!(setup.count("d").await?, 0, "{setting}");
     }
@@ -228,11 +237,19 @@ async fn records_that_retention_has_removed_are_reported_and_unverifiable() -> R
     let mut running = setup.start().await?;
     setup.broker.cli("topic records delete --before 2").arg(TOPIC).succeed().await?;
     assert_eq!(setup.command("cdc audit --json").json().await?[0]["unverifiable"], 2);
-    setup.run("TRUNCATE items").await?;
+    setup.run("ALTER TABLE items ADD salt float8 DEFAULT random(), ALTER id TYPE bigint").await?;
+    until_logged(&running, FRESH).await?;
+    setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (1)").await?;
     until_logged(&running, "retention has removed records").await?;
-    running.terminate().await?;
-    assert_eq!(setup.count("d").await?, 4);
-    Ok(())
+    setup.command("cdc audit").succeed().await?;
+    assert_eq!(setup.count("d").await?, 5);
+
+    setup.broker.cli("topic records delete --before end").arg(TOPIC).succeed().await?;
+    assert!(setup.command("cdc audit").fail().await?.contains("no row of public.items could be compared"));
+    setup.broker.cli("topic alter --set cleanup.policy=compact").arg(TOPIC).succeed().await?;
+    setup.command("cdc resync").succeed().await?;
+    wait_for("the fix", || async { Ok((running.log().matches(FRESH).count() == 2).then_some(())) }).await?;
+    running.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,7 +264,6 @@ async fn events_that_leave_no_trace_in_the_catalog_are_noticed() -> Result<()> {
         "ALTER TABLE items ADD a int; UPDATE items SET a = 1; ALTER TABLE items DROP a, ADD a int",
         "ALTER TABLE items ADD b int, ADD c int; UPDATE items SET b = 1; ALTER TABLE items RENAME b TO x; ALTER TABLE items RENAME c TO b; ALTER TABLE items RENAME x TO c",
         "CREATE TYPE size AS ENUM ('s'); ALTER TABLE items ADD size size; UPDATE items SET size = 's'; ALTER TYPE size RENAME VALUE 's' TO 'small'",
-        "ALTER TABLE items REPLICA IDENTITY FULL; UPDATE items SET name = 'b'; ALTER TABLE items DROP id, ADD uid uuid PRIMARY KEY DEFAULT gen_random_uuid()",
     ];
     for (statements, setting) in migrations
         .map(|sql| (sql, "binary.handling.mode=base64"))
@@ -261,7 +277,8 @@ async fn events_that_leave_no_trace_in_the_catalog_are_noticed() -> Result<()> {
         setup.command("cdc audit").succeed().await?;
         running.terminate().await?;
     }
-    Ok(())
+    setup.run("ALTER TABLE items REPLICA IDENTITY FULL; UPDATE items SET name = 'b'; ALTER TABLE items DROP id, ADD uid uuid PRIMARY KEY DEFAULT gen_random_uuid()").await?;
+    until_logged(&setup.spawn()?, "keys in an earlier encoding").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -288,5 +305,97 @@ async fn a_new_server_deletes_the_rows_that_only_its_predecessor_had() -> Result
     until_logged(&running, FRESH).await?;
     assert_eq!(setup.command("cdc audit --json").json().await?[0]["equal"], 6);
     assert_eq!(setup.count("d").await?, 2);
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_partition_gets_deletes_and_the_others_are_not_published_again() -> Result<()> {
+    let tables =
+        "CREATE TABLE items (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE rest PARTITION OF items DEFAULT;
+        CREATE TABLE low PARTITION OF items FOR VALUES FROM (0) TO (3); INSERT INTO items SELECT generate_series(1, 6)";
+    let setup = Setup::new(tables, &[]).await?;
+    let mut running = setup.start().await?;
+    setup
+        .client
+        .batch_execute("DROP TABLE low; CREATE TABLE high PARTITION OF items FOR VALUES FROM (10) TO (20)")
+        .await?;
+    until_logged(&running, FRESH).await?;
+    setup.command("cdc audit").succeed().await?;
+    assert_eq!((setup.count("r").await?, setup.count("d").await?), (6, 2));
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_in_an_earlier_form_are_never_deleted_and_go_with_their_topic() -> Result<()> {
+    let retype = "ALTER TABLE items ALTER id TYPE timestamp USING to_timestamp(id)";
+    let setup = Setup::new(&format!("{ITEMS}; {retype}"), &["resync.mode=report"]).await?;
+    setup.start().await?.terminate().await?;
+    let swap =
+        "CREATE TABLE new (id timestamptz PRIMARY KEY, name text); INSERT INTO new TABLE items; DROP TABLE items;
+        ALTER TABLE new RENAME TO items; ALTER PUBLICATION pillion_tables ADD TABLE items";
+    setup.run(swap).await?;
+    let mut running = setup.spawn()?;
+    assert!(setup.command("cdc audit --repair").fail().await?.contains("pillion topic delete"));
+    setup.run("INSERT INTO items VALUES (now())").await?;
+    setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (to_timestamp(1))").await?;
+    assert!(setup.command("cdc audit --repair").fail().await?.contains("pillion topic delete"));
+    assert_eq!(setup.count("d").await?, 6, "only the keys in the current form");
+    setup.broker.cli("topic delete").arg(TOPIC).succeed().await?;
+    until_logged(&running, FRESH).await?;
+    assert_eq!(setup.command("cdc audit --json").json().await?[0]["equal"], 1);
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_keeps_its_bytes_when_it_is_widened_or_its_default_changes() -> Result<()> {
+    for (setting, change) in [("key.schemas.enable=false", "TYPE bigint"), ("key.schemas.enable=true", "DROP DEFAULT")]
+    {
+        let setup = Setup::new(&ITEMS.replace("id int", "id serial"), &[setting]).await?;
+        setup.start().await?.terminate().await?;
+        setup.run(&format!("ALTER TABLE items ALTER id {change}; DELETE FROM items WHERE id = 1")).await?;
+        let mut running = setup.spawn()?;
+        setup.command("cdc audit").succeed().await?;
+        running.terminate().await?;
+        let keys = std::collections::BTreeSet::from_iter(setup.records().await?.into_iter().map(|(_, key, _)| key));
+        assert_eq!(keys.len(), 6, "{keys:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resynchronization_that_fails_or_is_doubtful_only_reports_its_table() -> Result<()> {
+    let setup = Setup::new(ITEMS, &[]).await?;
+    setup.start().await?.terminate().await?;
+    let cases = [
+        ("CREATE ROLE heir SUPERUSER; ALTER PUBLICATION pillion_tables OWNER TO heir", "With resync.mode=always"),
+        (
+            "ALTER TABLE items ADD grid int[] DEFAULT '{{1},{2}}'; ALTER TABLE items ALTER grid DROP DEFAULT",
+            "left rows unpublished",
+        ),
+    ];
+    for (inserts, (migration, report)) in (1..).zip(cases) {
+        setup.run(migration).await?;
+        let mut running = setup.spawn()?;
+        until_logged(&running, report).await?;
+        assert!(inserts > 1 || setup.count("r").await? == 6);
+        setup.run(&format!("INSERT INTO items VALUES (-{inserts})")).await?;
+        wait_for("the insert", || async { Ok((setup.count("c").await? == inserts).then_some(())) }).await?;
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_audit_lists_every_selected_table_and_fails_unless_it_compared_them() -> Result<()> {
+    let mut setup = Setup::new(ITEMS, &[]).await?;
+    let mut running = setup.start().await?;
+    setup.run("CREATE TABLE unpublished (id int PRIMARY KEY)").await?;
+    setup.settings[1] += ",public.unpub.*,public.gone";
+    let (code, findings, error) = setup.command("cdc audit").output().await?;
+    assert_eq!(code, 1, "{error}");
+    for line in ["public.items: 6 equal", "public.gone: not compared", "public.unpublished: not compared"] {
+        assert!(findings.contains(line), "{findings}");
+    }
+    setup.command("cdc audit items").succeed().await?;
     running.terminate().await
 }

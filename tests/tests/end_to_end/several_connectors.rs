@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::{Rows, until_streaming};
-use pillion_test_kit::{Pillion, wait_for};
+use pillion_test_kit::{Pillion, http, logged_address, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
 use tokio_postgres::Client;
@@ -86,6 +86,8 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     let log = connectors.log();
     assert!(log.contains("pillion: connector payments: "), "{log}");
     assert!(log.contains("connector{name=\\\"orders\\\"}") || log.contains("connector{name=\"orders\"}"), "{log}");
+    let restart = Pillion::new("cdc --connector payments --set ui.listen=none --config").arg(file.path());
+    assert!(restart.fail().await?.contains("no column `aggregateid`"), "a restart does not drop the keys either");
     wait_for("the slots to be free", || async { Ok(slots(&shop).await?.is_empty().then_some(())) }).await
 }
 
@@ -114,4 +116,34 @@ async fn an_emitted_message_is_published_once_by_the_connectors_of_its_database(
     assert_eq!(records.iter().filter(|record| record.key.as_deref() == Some("message")).count(), 1, "{records:?}");
     connectors.log_with("The connector orders publishes them; message.prefix=none applies to stock").await?;
     connectors.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_belongs_to_the_connector_that_wrote_it() -> Result<()> {
+    let (postgres, broker) = (Server::start().await?, Cluster::start(&Kind::first()?).await?);
+    let (shop, file) = (postgres.connect().await?, tempfile::NamedTempFile::new()?);
+    shop.batch_execute("CREATE DATABASE bank").await?;
+    std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
+    let cli = |line| {
+        Pillion::new(line).set(["ui.listen=127.0.0.1:0", "on.error=dead-letter"]).arg("--config").arg(file.path())
+    };
+    let connectors = cli("cdc").spawn()?;
+    let console = logged_address(&connectors, "console on ").await?;
+    until_streaming(&shop, 3).await?;
+    insert(&shop, "stock.outbox", "bad name").await?;
+    let letter = wait_for("the letter", || async { Ok(cli("dead-letter list -J").json().await.ok()) }).await?;
+
+    for (name, count) in [("stock", 1), ("orders", 0)] {
+        assert_eq!(cli("dead-letter list -J").args(["--connector", name]).succeed().await?.lines().count(), count);
+        let status = &cli("outbox status -J").args(["--connector", name]).json().await?[0];
+        let listed = http::get(&console, &format!("/api/dead-letters?connector={name}")).await?.body;
+        for number in [&status["deadLetters"], &status["openDeadLetters"], &listed["total"], &listed["open"]] {
+            assert_eq!(number, count, "{name}");
+        }
+        assert_eq!(listed["others"], 1 - count);
+    }
+    let place = format!("{}:{}", letter["partition"], letter["offset"]);
+    cli("dead-letter replay -c aggregatetype=stock").arg(place).succeed().await?;
+    shop.query_one("SELECT FROM stock.outbox WHERE aggregatetype = 'stock'", &[]).await?;
+    Ok(())
 }

@@ -13,8 +13,7 @@ const RELAY: &str = "pillion: outbox relay";
 /// The payment service has no SDK, so it has no span between the delivery of an order's event and the relay of its own.
 const THROUGH_PAYMENTS: [&str; 4] =
     [RELAY, "pillion: deliver outbox.event.order", RELAY, "pillion: deliver outbox.event.payment"];
-const THROUGH_TIMEOUT: [&str; 3] =
-    [RELAY, "pillion: deliver outbox.event.order-timeout", "orders: process PaymentTimedOut"];
+const THROUGH_TIMEOUT: [&str; 3] = [RELAY, "pillion: deliver outbox.event.payment", "orders: process PaymentTimedOut"];
 
 struct Saga {
     pillion: Running,

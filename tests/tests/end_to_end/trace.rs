@@ -168,7 +168,7 @@ async fn a_paused_database_answers_500_within_five_seconds_and_its_span_holds_th
     let exceptions = span.span.events.iter().flat_map(|event| &event.attributes);
     let texts: Vec<String> =
         exceptions.filter_map(|attribute| Some(format!("{:?}", attribute.value.as_ref()?))).collect();
-    assert!(texts.iter().any(|text| text.contains("timeout")), "{texts:?}");
+    assert!(texts.iter().any(|text| text.to_lowercase().contains("timeout")), "{texts:?}");
 
     proxy.hold_requests(false);
     let order_id = saga.place("choreographed", "ada", "bicycle").await?;

@@ -66,7 +66,8 @@ impl Scene {
         }
         self.insert(0..=0).await?;
         self.events_up_to(0).await?;
-        connector.terminate().await
+        connector.terminate().await?;
+        until_streaming(&self.postgres.connect().await?, 0).await
     }
 
     /// Each row has the same size and its own transaction.
@@ -134,6 +135,9 @@ async fn restored_database(kind: Kind, flags: &[&str]) -> Result<()> {
     scene.insert(1501..=1501).await?;
 
     scene.stops_with(&["history has diverged", "--accept-timeline"]).await?;
+    if flags.is_empty() {
+        ensure!(scene.command("recover --yes").succeed().await?.contains("has other rows at published positions"));
+    }
     let events = scene.publish_up_to(1501, flags).await?;
     ensure!((1001..=1501).all(|number| events.contains(&number)), "{events:?}");
     Ok(())
@@ -142,6 +146,63 @@ async fn restored_database(kind: Kind, flags: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restored_outbox_that_reuses_ids_and_positions_is_detected() -> Result<()> {
     restored_database(OUTBOX, &["--accept-timeline"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_database_that_reuses_positions_needs_only_the_recover_command() -> Result<()> {
+    restored_database(OUTBOX, &[]).await?;
+    restored_database(TABLES, &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_recover_command_resynchronizes_tables_after_a_lost_slot() -> Result<()> {
+    let scene = Scene::new(TABLES).await?;
+    scene.initialize().await?;
+    scene
+        .postgres
+        .connect()
+        .await?
+        .batch_execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        .await?;
+    scene.insert(1..=30).await?;
+    scene.stops_with(&["pillion recover"]).await?;
+    scene.command("recover --yes").succeed().await?;
+    let events = scene.publish_up_to(30, &[]).await?;
+    ensure!((1..=30).all(|number| events.contains(&number)), "{events:?}");
+    ensure!(scene.command("recover --yes").succeed().await?.contains("no gap"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_excluded_column_stays_hidden_across_a_gap() -> Result<()> {
+    let settings = &["capture=tables", "table.include.list=public.outbox", "column.exclude.list=public.outbox.type"];
+    let scene = Scene::new((TABLES.0, settings)).await?;
+    scene.initialize().await?;
+    let client = scene.postgres.connect().await?;
+    client.batch_execute("ALTER TABLE outbox RENAME type TO former; ALTER TABLE outbox ADD type text").await?;
+    let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots";
+    wait_for("the slot to be free", || async { Ok(client.batch_execute(drop).await.ok()) }).await?;
+    for _ in 0..2 {
+        ensure!(scene.command("recover --yes").fail().await?.contains("neither masked nor excluded"));
+    }
+    client.batch_execute("ALTER TABLE outbox DROP type; ALTER TABLE outbox RENAME former TO type").await?;
+    scene.insert(1..=1).await?;
+    scene.command("recover --yes").succeed().await?;
+    scene.publish_up_to(1, &[]).await?;
+    ensure!(!read(&scene.broker, TABLES.0, "%s\\n").await?.concat().contains("Placed"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_recover_command_asks_before_it_resynchronizes_from_another_server() -> Result<()> {
+    let mut scene = Scene::new(TABLES).await?;
+    scene.initialize().await?;
+    scene.insert(1..=1).await?;
+    scene.postgres = scene.postgres.restore_dump().await?;
+    let (code, plan, _) = scene.command("recover").output().await?;
+    ensure!(code == 1 && plan.contains("has replaced") && plan.contains("is a clone"), "{plan}");
+    scene.command("recover --yes").succeed().await?;
+    scene.publish_up_to(1, &[]).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
 //! Data directories that come back: from copies of all kinds, beside a database that has gone on, and from earlier
-//! releases. docs/operations.md says what is held here.
+//! releases.
 
 #![allow(clippy::unwrap_used)]
 

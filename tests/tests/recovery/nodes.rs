@@ -2,8 +2,8 @@
 //!
 //! nodes/VERSION.tar.gz holds the directory of a node that was killed, its settings, its backups, a restored directory, and
 //! the SQL that recreates its database. It has an outbox with scheduled events, a polled outbox, enough captured tables for
-//! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. `write_node.py`
-//! writes it.
+//! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. Since 0.3.0, the
+//! node was restored once, and has a recovery horizon, an accepted gap and a loss. `write_node.py` writes it.
 
 use std::fs;
 use std::path::Path;
@@ -32,6 +32,10 @@ async fn the_nodes_of_earlier_releases_resume_with_everything_they_stored() -> R
 async fn resumes(archive: &Path) -> Result<()> {
     let node = Node::unpack(archive).await?;
     node.failure_is_recorded().await?;
+    if node.has_had_accidents() {
+        node.history_has_a_parent().await?;
+        Node::unpack(archive).await?.recovers_a_lost_slot().await.context("the recovery")?;
+    }
     let mut restored = node.start("restored").await?;
     restored.log_with("restored from a backup").await?;
     let events = read(&restored, "outbox.event.order", "%s\\n").await?;
@@ -97,6 +101,46 @@ impl Node {
         Ok(())
     }
 
+    fn has_had_accidents(&self) -> bool {
+        self.files.path().join("losses.json").exists()
+    }
+
+    async fn history_has_a_parent(&self) -> Result<()> {
+        let listed = self.configured(Pillion::new("backup list --json")).json().await?;
+        let backups = listed.as_array().context("no backups")?;
+        let is_superseded =
+            |history: &Value| backups.iter().any(|it| it["history"] == *history && it["isSuperseded"] == true);
+        ensure!(backups.iter().any(|backup| is_superseded(&backup["parent"])), "{listed}");
+        Ok(())
+    }
+
+    /// Only the stored horizon knows the database's former address.
+    async fn recovers_a_lost_slot(&self) -> Result<()> {
+        self.execute("SELECT pg_drop_replication_slot('outbox')").await?;
+        self.execute("INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'f', 'Missed', '6')").await?;
+        let broker = self.configured(Pillion::server("broker")).data(self.files.path().join("data")).start().await?;
+        let recovery = self.configured(broker.cli("recover --connector outbox --yes --json")).json().await?;
+        let former = format!("was at 127.0.0.1:{}/shop", read_json(self.files.path(), "database.json")?["port"]);
+        ensure!(recovery[0]["gap"]["doubts"].to_string().contains(&former), "{recovery}");
+        let events = read(&broker, "outbox.event.order", "%s\\n").await?;
+        ensure!(events == ["1", "2", "3", "4", "6"], "{events:?}");
+        Ok(())
+    }
+
+    /// The gap and the loss are listed under their former ids, and can be dismissed.
+    async fn losses_are_listed(&self, broker: &Running) -> Result<()> {
+        for loss in read_json(self.files.path(), "losses.json")?.as_array().context("no losses")? {
+            wait_for("the stored loss", || async {
+                let overview = broker.get("/api/overview").await?.body;
+                Ok(overview["problems"].as_array().into_iter().flatten().any(|it| includes(it, loss)).then_some(()))
+            })
+            .await?;
+            let dismiss = broker.cli("dismiss").arg(loss["lossId"].as_str().context("no id")?);
+            dismiss.args(["--console", broker.console().await?]).succeed().await?;
+        }
+        Ok(())
+    }
+
     async fn is_unchanged(&self, broker: &Running) -> Result<()> {
         let parse = |text: &str| text.lines().map(serde_json::from_str::<Value>).collect::<Result<Value, _>>();
         for (command, released) in read_json(self.files.path(), "expected.json")?.as_object().context("no commands")? {
@@ -111,6 +155,9 @@ impl Node {
 
     async fn continues(&self, broker: &Running) -> Result<()> {
         self.is_unchanged(broker).await?;
+        if self.has_had_accidents() {
+            self.losses_are_listed(broker).await?;
+        }
         self.tables_continue(broker).await.context("captured tables")?;
         self.subscription_continues(broker).await.context("the subscription")?;
         self.execute("INSERT INTO polled (payload) VALUES ('3')").await?;

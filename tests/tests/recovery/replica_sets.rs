@@ -1,8 +1,8 @@
 //! Replica sets of earlier releases, started by this build: `make test-upgrade`.
 //!
 //! replica_sets/VERSION.tar.gz holds the directories of three members that were killed, their settings and their row. They have
-//! users, ACLs, a quota, a consumer group, a share group and a table connector's progress, and since 0.2.0 dead letters'
-//! states. `write_replica_set.py` writes it.
+//! users, ACLs, a quota, a consumer group, a share group and a table connector's progress, since 0.2.0 dead letters'
+//! states, and since 0.3.0 the loss of a stranded node. `write_replica_set.py` writes it.
 
 use std::fs;
 use std::path::Path;
@@ -51,7 +51,20 @@ async fn resumes(set: &mut Set) -> Result<()> {
     let changes = set.run("admin", "consume pillion.public.customers --read-committed --count 3").await?;
     let third: Value = serde_json::from_str(changes.lines().last().context("no change")?)?;
     ensure!(third["payload"]["op"] == "c" && third["payload"]["after"]["id"] == 3, "{}", third["payload"]);
-    set.stop().await
+    set.stop().await?;
+    if set.files.path().join("loss.json").exists() {
+        loss_is_kept(set).await?;
+    }
+    Ok(())
+}
+
+async fn loss_is_kept(set: &Set) -> Result<()> {
+    let kept = read_json(set.files.path(), "loss.json")?;
+    let [id, directory] = ["lossId", "directory"].map(|field| kept[field].as_str().unwrap_or_default());
+    let dismiss = Pillion::new(&format!("dismiss {id} --json --data-dir={directory}"));
+    let loss = dismiss.current_dir(&set.files).json().await?;
+    ensure!(loss["code"] == "records-stranded" && loss["detail"].to_string().contains("Node 3 has"), "{loss}");
+    Ok(())
 }
 
 async fn is_unchanged(set: &Set) -> Result<()> {

@@ -2,8 +2,10 @@
 
 import json
 import os
+import shutil
 import sys
 import tarfile
+import urllib.request
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +13,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
 
-from harness import Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
+from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
 SETTINGS = r"""
 log.dirs = "data"
@@ -31,6 +33,7 @@ postgres.url = "{url}"
 slot.name = "outbox"
 publication.name = "outbox"
 schedule.table = "scheduled_events"
+outbox.retention.ms = 3000000000000
 
 [connector.polled]
 postgres.url = "{url}"
@@ -98,7 +101,21 @@ class Node:
 
     program: str
     port: int
+    console_port: int
     postgres: Postgres
+    processes: ExitStack
+
+    def start(self, *flags: str) -> Program:
+        command = [self.program, "run", "--config=node.toml", f"--listen=127.0.0.1:{self.port}", *flags]
+        command += [f"--set=ui.listen=127.0.0.1:{self.console_port}", "--set=log.retention.check.interval.ms=200"]
+        process = Broker("pillion", command, Path.cwd().parent, "127.0.0.1", self.port)
+        self.processes.callback(process.kill)
+        return process
+
+    def losses(self) -> list[dict[str, str]]:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.console_port}/api/overview", timeout=30) as response:
+            problems = json.load(response)["problems"]
+        return [{"code": one["code"], "lossId": one["lossId"]} for one in problems if one["lossId"]]
 
     def client(self, line: str, text: str = "") -> str:
         return run([self.program, *line.split(), f"--bootstrap=127.0.0.1:{self.port}"], text=text)
@@ -117,6 +134,7 @@ def create_schema(node: Node) -> None:
         lambda: TABLES,
         lambda: POLLED,
         lambda: node.configured("outbox init --connector outbox --scheduled --only migration"),
+        lambda: node.configured("outbox init --connector outbox --trace-context"),
         lambda: node.configured("cdc init --connector tables --only migration"),
         lambda: node.configured("subscription init billing") + node.configured("subscription init oversized"),
     ]
@@ -138,6 +156,45 @@ END $$;
         node.postgres.query(node.configured(f"{command} --only slot"))
 
 
+def survive_accidents(node: Node) -> Program:
+    """Leaves a restored history, a claim to the outbox, an accepted gap and a loss. Returns the running node."""
+
+    def insert(kind: str) -> None:
+        node.postgres.query(f"INSERT INTO outbox VALUES (gen_random_uuid(), '{kind}', 'a', 'Early', '0')")
+
+    def publish(kind: str) -> None:
+        insert(kind)
+        node.client(f"consume outbox.event.{kind} --read-committed --wait --count 1")
+
+    process = node.start()
+    publish("first")
+    node.client("consume outbox.event.poll --read-committed --wait --count 2")
+    node.configured("backup now")
+    # Only a restore that moves the slot back stores a claim.
+    publish("lost")
+    [[written]] = node.postgres.query("SELECT pg_current_wal_lsn()")
+    node.until(f"(SELECT confirmed_flush_lsn >= '{written}' FROM pg_replication_slots WHERE slot_name = 'outbox')")
+    process.kill()
+    shutil.rmtree("data")
+    node.configured("restore")
+    with node.start("--resume-after-restore", "--set=connector.outbox.on.gap=recover"):
+        publish("resumed")
+        node.configured("backup now")
+    insert("skipped")
+    node.postgres.query("SELECT pg_replication_slot_advance('outbox', pg_current_wal_lsn())")
+    process = node.start("--set=connector.outbox.adopt.slot=true")
+    publish("adopted")
+    progress = next(name for name in node.client("topic list --internal").split() if name.endswith("-outbox"))
+    headers = f"consume {progress} --exit-at-end --read-committed --json"
+    wait_for("pruning to count the rows before the gap", lambda: "until_ms" in node.client(headers), 30, pause=1)
+    node.client("topic create expiring")
+    node.client("produce expiring", "1\n2\n")
+    node.client("consume expiring --group late --count 1")
+    node.client("topic alter expiring --set retention.ms=1")
+    wait_for("the gap and the loss", lambda: len(node.losses()) == 2)
+    return process
+
+
 def fill(node: Node) -> None:
     node.postgres.query("INSERT INTO t0 VALUES (1, 1); INSERT INTO t279 VALUES (1, 1)")
     for topic in ("outbox.event.poll --count 2", "pillion.public.t0 --count 1", "pillion.public.t279 --count 1"):
@@ -157,6 +214,7 @@ def fill(node: Node) -> None:
     node.client("consume pillion.public.t278 --read-committed --wait --count 1")
     node.until(f"(SELECT confirmed_flush_lsn > '{streamed}' FROM pg_replication_slots WHERE slot_name = 'tables')")
     Path("expected.json").write_text(json.dumps({line: node.client(line) for line in READS}, indent=1))
+    Path("losses.json").write_text(json.dumps(node.losses()))
     [progress] = [name for name in node.client("topic list --internal").split() if name.endswith("-tables")]
     keys = node.client(rf"consume {progress} --exit-at-end --read-committed --format %k\n").split()
     if keys[-1] != "tables/delta":
@@ -169,7 +227,12 @@ def dump(postgres: Postgres) -> None:
     rows = run([f"{postgres.binaries}/pg_dump", "--data-only", *(f"--table={name}" for name in tables), postgres.url])
     # Only recent versions of psql know \restrict.
     lines = [line for line in rows.splitlines(True) if not line.startswith(("\\restrict", "\\unrestrict"))]
-    Path("rows.sql").write_text("".join(lines))
+    claims = postgres.query("""
+        SELECT format('SELECT lo_create(%s); COMMENT ON LARGE OBJECT %1$s IS %L;', objoid, description)
+        FROM pg_description WHERE classoid = 'pg_largeobject'::regclass""")
+    if not claims:
+        raise Failed("the restore has stored no claim")
+    Path("rows.sql").write_text("".join(lines + [f"{claim}\n" for [claim] in claims]))
     [[database]] = postgres.query("""
         SELECT json_build_object('system', system_identifier, 'transaction', txid_current(),
             'databaseOid', (SELECT oid::int8 FROM pg_database WHERE datname = 'shop'),
@@ -185,11 +248,9 @@ def write(program: str, folder: Path, processes: ExitStack) -> None:
     postgres.query("CREATE DATABASE shop")
     postgres.url = postgres.url.removesuffix("postgres") + "shop"
     Path("node.toml").write_text(SETTINGS.lstrip().format(url=postgres.url))
-    node = Node(program, free_ports(1)[0], postgres)
+    node = Node(program, *free_ports(2), postgres, processes)
     create_schema(node)
-    command = [program, "run", "--config=node.toml", f"--listen=127.0.0.1:{node.port}"]
-    process = Program("pillion", command, folder / "pillion.log")
-    processes.callback(process.kill)
+    process = survive_accidents(node)
     fill(node)
     process.kill()
     dump(postgres)

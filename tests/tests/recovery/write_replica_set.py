@@ -10,7 +10,7 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
 
-from harness import Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
+from harness import Failed, Postgres, Program, free_ports, pillion_broker, run, scratch_folder, wait_for
 
 MEMBER = """\
 capture = "tables"
@@ -61,6 +61,17 @@ def write_dead_letters(pillion: Callable[..., str]) -> None:
     pillion("consume jobs --share-group rejecters --count 2 --ack reject")
     pillion("consume dlq.jobs --count 2")
     pillion("dead-letter dismiss 0:0 --topic dlq.jobs")
+
+
+def strand_a_node(program: str, folder: Path, postgres: Postgres) -> None:
+    """Starts a node that has another cluster's data. The set refuses it, and its leader stores a loss."""
+    with pillion_broker(program, folder, {"node.id": 3, "ui.listen": "none"}) as broker:
+        run([program, "produce", "stranded", f"--bootstrap={broker.address}"], text="1\n")
+    command = [*broker.command, f"--cluster={postgres.url}", "--set=cluster.listener=127.0.0.1:0"]
+    with Program("the stranded node", command, folder / "stranded.log"):
+        [file] = wait_for("the loss", lambda: list(folder.glob("kept/node*/pillion-loss-????????")))
+    loss = {"lossId": file.name.removeprefix("pillion-loss-"), "directory": file.parent.name}
+    (folder / "kept/loss.json").write_text(json.dumps(loss))
 
 
 def write(program: str, folder: Path, processes: ExitStack) -> Path:
@@ -119,6 +130,7 @@ def write(program: str, folder: Path, processes: ExitStack) -> Path:
     pillion("group config workers --set share.auto.offset.reset=earliest")
     pillion("consume orders --share-group workers --count 2")
     write_dead_letters(pillion)
+    strand_a_node(program, folder, postgres)
     streamed = postgres.query("INSERT INTO customers VALUES (2, 'streamed') RETURNING pg_current_wal_insert_lsn()")
     pillion("consume pillion.public.customers --read-committed --count 2")
     confirmed = f"SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn > '{streamed[0][0]}'"

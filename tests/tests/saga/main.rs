@@ -14,7 +14,7 @@ mod orders;
 
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use pillion_tests::shop::Shop;
 
 use self::events::Events;
@@ -40,6 +40,11 @@ async fn open() -> Result<(Shop, tempfile::TempDir)> {
     Ok((shop, mails))
 }
 
+/// Puts the cause first, because a report may cut the logs short.
+fn with_logs(error: &anyhow::Error, shop: &Shop) -> anyhow::Error {
+    anyhow!("{error:#}\n{}", shop.log())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kill_at_every_step_leaves_every_saga_right() -> Result<()> {
     let (mut shop, mails) = open().await?;
@@ -48,7 +53,7 @@ async fn a_kill_at_every_step_leaves_every_saga_right() -> Result<()> {
     for (round, step) in STEPS.iter().enumerate() {
         kills::at(&mut shop, &events, &mut orders, step, VICTIMS[round % VICTIMS.len()]).await?;
     }
-    audit::audit(&shop, &orders, mails.path()).await.with_context(|| shop.log())
+    audit::audit(&shop, &orders, mails.path()).await.map_err(|error| with_logs(&error, &shop))
 }
 
 /// `make chaos-saga`: `MINUTES` bounds it, and where nothing does it ends when everybody was killed at every step.
@@ -72,7 +77,7 @@ async fn a_kill_of_everybody_at_every_step_leaves_every_saga_right() -> Result<(
             kills::at(&mut shop, &events, &mut orders, step, VICTIMS[(round + shift) % VICTIMS.len()]).await?;
             rounds += 1;
         }
-        audit::audit(&shop, &orders, mails.path()).await.with_context(|| shop.log())?;
+        audit::audit(&shop, &orders, mails.path()).await.map_err(|error| with_logs(&error, &shop))?;
         println!("{rounds} kills, {} orders, nothing lost or left over", orders.placed.len());
     }
     Ok(())

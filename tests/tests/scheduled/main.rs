@@ -1,8 +1,8 @@
 //! The commands around scheduled events, and setup SQL for migration tools.
 
 use anyhow::Result;
-use pillion_test_kit::Pillion;
 use pillion_test_kit::program::{succeed, tool};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::Server;
 
 /// Runs a script as `psql` does for a user.
@@ -106,4 +106,23 @@ async fn a_connector_logs_a_table_that_its_settings_omit() -> Result<()> {
     Pillion::new(&format!("outbox init --scheduled --apply --postgres {}", server.url())).succeed().await?;
     let running = Pillion::server(&format!("run --postgres {}", server.url())).start().await?;
     running.log_with("Set schedule.table=public.scheduled_events").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_database_is_left_alone_and_a_new_timer_still_fires() -> Result<()> {
+    let server = Server::start().await?;
+    let settings = ["schedule.table=later", "subscription.s.topics=outbox.event.order"];
+    let receiver = format!("--set=subscription.s.postgres.url={}", server.url());
+    let running =
+        Pillion::server("run --auto-init --postgres").args([server.url(), receiver]).set(&settings).start().await?;
+    let client = server.connect().await?;
+    let is_true = async |query: &str| Ok(client.query_one(query, &[]).await.is_ok_and(|row| row.get(0)).then_some(()));
+    let is_quiet = "select count(*) >= 4 and max(query_start) < now() - interval '1.5 seconds' from pg_stat_activity
+        where backend_type = 'client backend' and pid <> pg_backend_pid()";
+    wait_for("a pause in the queries", || is_true(is_quiet)).await?;
+    let timer = "insert into later (id, aggregatetype, aggregateid, type, payload, deliver_at)
+        values (gen_random_uuid(), 'order', '1', 'TimedOut', '1', now())";
+    client.batch_execute(timer).await?;
+    let delivered = wait_for("the timer", || is_true("select exists (table received_events)")).await;
+    delivered.map_err(|error| error.context(running.log()))
 }

@@ -2,10 +2,16 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod fairness;
 mod handlers;
 mod logs;
 mod memory;
+mod merging;
 mod records;
+mod repeats;
 mod restores;
 mod scene;
 mod setup;
+mod trace_context;
+mod upgrade;
+mod workers;

@@ -78,7 +78,8 @@ impl Scene {
     pub(crate) async fn until(&self, query: &str, expected: &str) -> Result<()> {
         let is_met = || async { Ok((words(&self.database, query).await? == expected).then_some(())) };
         if wait_for(expected, is_met).await.is_err() {
-            assert_eq!(words(&self.database, query).await?, expected, "{query}");
+            let found = words(&self.database, query).await?;
+            anyhow::ensure!(found == expected, "{query} returns {found:?}, not {expected:?}");
         }
         Ok(())
     }

@@ -24,7 +24,10 @@ async fn a_missing_table_and_a_missing_privilege_are_explained_and_then_delivery
     scene.produce("b").await?;
     running.log_with("role relay lacks a privilege on Billing.order_ids").await?;
     let (_, report, _) = scene.configured("doctor", &[&url, "table=Billing.order"]).output().await?;
-    scene.database.batch_execute(report.split_once("run: ").unwrap().1).await?;
+    // No subscription of this configuration fills the scene's default table.
+    let (fix, warning) = report.split_once("run: ").unwrap().1.split_once("\nwarning").unwrap();
+    assert!(warning.contains("received_events"), "{report}");
+    scene.database.batch_execute(fix).await?;
     scene.until(take, "b").await?;
     assert!(!running.log().contains("hunter2"));
     Ok(())
@@ -111,4 +114,53 @@ async fn a_restore_is_waited_for_and_a_lost_sequence_reorders_nothing() -> Resul
         .await?;
     scene.produce("a3").await?;
     scene.until_received("a2 a3").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_anonymous_roles_can_use_are_reported_with_the_revoke() -> Result<()> {
+    let scene = Scene::start().await?;
+    let grants = "CREATE ROLE anon; ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon; CREATE TABLE articles ();
+        GRANT SELECT (payload) ON received_events TO PUBLIC;
+        GRANT SELECT ON received_events_ids TO anon; ALTER TABLE received_events_ids ENABLE ROW LEVEL SECURITY";
+    scene.database.batch_execute(grants).await?;
+    let (_, _, warning) = scene.command("init billing --apply").output().await?;
+    assert!(warning.contains("`REVOKE ALL ON public.received_events FROM PUBLIC`"), "{warning}");
+    let revoke = "REVOKE ALL ON public.outbox, public.received_events, public.scheduled_events FROM PUBLIC, anon";
+    let (_, _, warning) =
+        Pillion::new("outbox init --scheduled --apply --postgres").arg(scene.postgres.url()).output().await?;
+    assert!(warning.contains(revoke), "{warning}");
+    let doctor = scene.configured("doctor", &[]).args(["--postgres", &scene.postgres.url()]);
+    assert!(doctor.output().await?.1.contains(revoke));
+    scene.database.batch_execute(revoke).await?;
+    assert!(!doctor.output().await?.1.contains("REVOKE"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_timers_of_each_service_of_a_connector_fire() -> Result<()> {
+    let scene = Scene::start().await?;
+    let url = scene.postgres.url();
+    let settings = [
+        "table.include.list=a.outbox,b.outbox",
+        "schedule.table=a.timers",
+        "schedule.outbox.table=a.outbox",
+        "auto.init=true",
+    ];
+    let _running =
+        scene.configured("cdc", &["topics=outbox.event.t"]).args(["--postgres", &url]).set(settings).spawn()?;
+    scene.until("SELECT state FROM pg_stat_replication", "streaming").await?;
+    for (service, table) in [("a", "archive"), ("c", "timers"), ("b", "timers"), ("a", "timers")] {
+        let init =
+            format!("outbox init --table {service}.outbox --scheduled={service}.{table} --apply --postgres {url}");
+        Pillion::new(&init).succeed().await?;
+        let columns = "id, aggregatetype, aggregateid, type, deliver_at";
+        let insert = format!(
+            "INSERT INTO {service}.{table} ({columns}) VALUES (gen_random_uuid(), 't', '{service}', 'Due', now())"
+        );
+        scene.database.batch_execute(&insert).await?;
+    }
+    scene.until("SELECT key FROM received_events ORDER BY 1", "a b").await?;
+    let (_, report, _) = scene.configured("doctor", &[]).args(["--postgres", &url]).set(settings).output().await?;
+    assert!(report.contains("can be released from b.timers"), "{report}");
+    scene.until("SELECT count(*) FROM c.timers, a.archive", "1").await
 }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::delivery::Delivery;
-use super::settings::ExportSettings;
+use super::settings::{ExportSettings, Protocol};
 
 /// The average size allowed for a queued item, in bytes. A typical span takes a quarter of it.
 const ITEM_BYTES: usize = 4 << 10;
@@ -98,7 +98,7 @@ impl Backlog {
         &self,
         items: usize,
         bytes: usize,
-        export: impl FnMut() -> F,
+        export: impl FnMut(Protocol) -> F,
     ) {
         let is_first_overflow = {
             let mut state = self.state.lock();

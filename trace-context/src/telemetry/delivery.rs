@@ -19,13 +19,12 @@ use tracing::instrument::WithSubscriber as _;
 use super::TelemetryError;
 use super::diagnostics::Diagnostics;
 use super::escape::shorten;
-use super::settings::{CollectorSettings, Protocol};
+use super::negotiation::{Exporters, Negotiation};
+use super::settings::{CollectorSettings, Protocol, Signal};
 use crate::redact;
 
 /// The most bytes of a collector's message that are logged.
 const REASON_BYTES_MAX: usize = 300;
-/// The delay before an export is repeated on a new connection.
-const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// What happened to the ended, sampled spans, or to the log records, so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,6 +41,7 @@ pub(super) struct Delivery {
     /// The plural noun for log messages, such as `spans`.
     signal: &'static str,
     collector: CollectorSettings,
+    negotiation: Negotiation,
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
     handle: Handle,
@@ -58,10 +58,11 @@ pub(super) struct Delivery {
 impl Delivery {
     /// Starts the runtime, and builds the exporter inside it.
     pub(super) fn start<E>(
-        signal: &'static str,
+        signal: Signal,
         collector: &CollectorSettings,
         build: fn(&CollectorSettings) -> Result<E, TelemetryError>,
-    ) -> Result<(Arc<Self>, E), TelemetryError> {
+    ) -> Result<(Arc<Self>, Exporters<E>), TelemetryError> {
+        let negotiation = Negotiation::new(collector, signal)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .max_blocking_threads(1)
@@ -73,7 +74,8 @@ impl Delivery {
             .map_err(TelemetryError::Thread)?;
         let diagnostics = Arc::<Diagnostics>::default();
         let delivery = Arc::new(Self {
-            signal,
+            signal: signal.items(),
+            negotiation,
             collector: collector.clone(),
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -86,7 +88,7 @@ impl Delivery {
             is_rejecting: AtomicBool::new(false),
         });
         let entered = delivery.handle.enter();
-        let exporter = build(collector);
+        let exporter = delivery.negotiation.exporters(collector, build);
         drop(entered);
         Ok((delivery, exporter?))
     }
@@ -96,9 +98,9 @@ impl Delivery {
     pub(super) async fn send<F: Future<Output = OTelSdkResult>>(
         &self,
         items: usize,
-        export: impl FnMut() -> F,
+        export: impl FnMut(Protocol) -> F,
     ) -> OTelSdkResult {
-        let export = with_reconnect(export, self.collector.protocol);
+        let export = self.negotiation.export(export);
         let export = self.until_deadline(export.with_subscriber(self.dispatch.clone()));
         let result = TokioContext::new(export, self.handle.clone()).await;
         let (details, items) = (self.diagnostics.take(), items as u64);
@@ -117,7 +119,7 @@ impl Delivery {
                 tracing::warn!(
                     endpoint,
                     reason,
-                    "cannot export {signal}; they are dropped until the collector recovers"
+                    "cannot export {signal}; they are dropped until the collector recovers. If it is running, check OTEL_EXPORTER_OTLP_ENDPOINT and OTEL_EXPORTER_OTLP_PROTOCOL"
                 );
             }
             return Err(OTelSdkError::InternalFailure(reason));
@@ -183,23 +185,6 @@ impl Drop for Delivery {
             // A DNS lookup may hang on a blocking thread.
             runtime.shutdown_background();
         }
-    }
-}
-
-/// Exports again, once, if the gRPC connection broke during the request. tonic reports that as `UNKNOWN` with a cause,
-/// rather than `UNAVAILABLE`, so the exporter does not retry it.
-async fn with_reconnect<F: Future<Output = OTelSdkResult>>(
-    mut export: impl FnMut() -> F,
-    protocol: Protocol,
-) -> OTelSdkResult {
-    match export().await {
-        Err(OTelSdkError::InternalFailure(text))
-            if protocol == Protocol::Grpc && text.contains("gRPC code: Unknown: ") =>
-        {
-            tokio::time::sleep(RECONNECT_DELAY).await;
-            export().await
-        }
-        result => result,
     }
 }
 

@@ -90,13 +90,10 @@ fn over_http<B: WithExportConfig + WithHttpConfig>(
     builder: B,
     settings: &CollectorSettings,
 ) -> Result<B, TelemetryError> {
-    let tls = settings.tls.as_ref().map(tls::client_config).transpose()?;
-    let client = http_client::client(tls)
-        .map_err(|error| build_failed(settings, ExporterBuildError::InternalFailure(error.to_string())))?;
     let builder = with_endpoint(builder, settings)?
         .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
         .with_retry_policy(retry_policy())
-        .with_http_client(HttpTransport { client, headers: headers(settings), timeout: settings.timeout });
+        .with_http_client(HttpTransport::new(settings)?);
     Ok(if settings.gzip { builder.with_compression(Compression::Gzip) } else { builder })
 }
 
@@ -131,10 +128,19 @@ fn grpc_tls(settings: &TlsSettings) -> Result<ClientTlsConfig, TelemetryError> {
 
 /// Sends an exporter's requests with pillion's HTTP client.
 #[derive(Debug)]
-struct HttpTransport {
+pub(super) struct HttpTransport {
     client: reqwest::Client,
     headers: HeaderMap,
     timeout: Duration,
+}
+
+impl HttpTransport {
+    pub(super) fn new(settings: &CollectorSettings) -> Result<Self, TelemetryError> {
+        let tls = settings.tls.as_ref().map(tls::client_config).transpose()?;
+        let client = http_client::client(tls)
+            .map_err(|error| build_failed(settings, ExporterBuildError::InternalFailure(error.to_string())))?;
+        Ok(Self { client, headers: headers(settings), timeout: settings.timeout })
+    }
 }
 
 #[async_trait::async_trait]

@@ -22,8 +22,9 @@ use super::backlog::Backlog;
 use super::delivery::{Delivery, ExportCounts};
 use super::escape::shorten;
 use super::log_line::{FIELD_BYTES_MAX, FIELDS_BYTES_MAX};
+use super::negotiation::Exporters;
 use super::pipeline::{SHUTDOWN_LIMIT, resource};
-use super::settings::TelemetrySettings;
+use super::settings::{Signal, TelemetrySettings};
 use super::{TelemetryError, exporter, layers};
 
 /// What makes log records of `tracing`'s events.
@@ -43,8 +44,8 @@ impl LogPipeline {
     /// When the exporter refuses its settings, or no thread is to be had.
     pub fn start(settings: &TelemetrySettings) -> Result<Option<Self>, TelemetryError> {
         let Some(logs) = &settings.logs else { return Ok(None) };
-        let (delivery, mut otlp) = Delivery::start("log records", &logs.collector, exporter::logs)?;
-        otlp.set_resource(&resource(settings));
+        let (delivery, mut otlp) = Delivery::start(Signal::Logs, &logs.collector, exporter::logs)?;
+        otlp.iter_mut().for_each(|otlp| otlp.set_resource(&resource(settings)));
         let backlog = Backlog::new(Arc::clone(&delivery), logs, "OTEL_BLRP_MAX_QUEUE_SIZE");
         let config = BatchConfigBuilder::default()
             .with_max_queue_size(logs.queue_size)
@@ -141,7 +142,7 @@ impl LogProcessor for Processor {
 
 #[derive(Debug)]
 struct Exporter {
-    otlp: opentelemetry_otlp::LogExporter,
+    otlp: Exporters<opentelemetry_otlp::LogExporter>,
     backlog: Arc<Backlog>,
 }
 
@@ -149,7 +150,9 @@ impl LogExporter for Exporter {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
         let records: Vec<_> = batch.iter().collect();
         let bytes = records.iter().map(|(record, _)| text_bytes(record)).sum();
-        self.backlog.send(records.len(), bytes, || self.otlp.export(LogBatch::new(&records))).await;
+        self.backlog
+            .send(records.len(), bytes, |protocol| self.otlp.get(protocol).export(LogBatch::new(&records)))
+            .await;
         Ok(())
     }
 }

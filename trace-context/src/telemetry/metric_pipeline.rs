@@ -13,8 +13,9 @@ use opentelemetry_sdk::metrics::exporter::PushMetricExporter;
 use opentelemetry_sdk::metrics::{PeriodicReader, SdkMeterProvider, Temporality};
 
 use super::delivery::Delivery;
+use super::negotiation::Exporters;
 use super::pipeline::resource;
-use super::settings::TelemetrySettings;
+use super::settings::{Signal, TelemetrySettings};
 use super::{TelemetryError, exporter};
 use crate::conventions;
 
@@ -32,7 +33,7 @@ impl MetricPipeline {
     /// When the exporter refuses its settings, or no thread is to be had.
     pub fn start(settings: &TelemetrySettings) -> Result<Option<Self>, TelemetryError> {
         let Some(metrics) = &settings.metrics else { return Ok(None) };
-        let (delivery, otlp) = Delivery::start("metrics", &metrics.collector, exporter::metrics)?;
+        let (delivery, otlp) = Delivery::start(Signal::Metrics, &metrics.collector, exporter::metrics)?;
         let temporality = if metrics.is_delta { Temporality::Delta } else { Temporality::Cumulative };
         let exporter = Exporter { otlp, temporality, delivery: Arc::clone(&delivery) };
         let reader = PeriodicReader::builder(exporter).with_interval(metrics.interval).build();
@@ -76,14 +77,14 @@ impl Drop for MetricPipeline {
 }
 
 struct Exporter {
-    otlp: opentelemetry_otlp::MetricExporter,
+    otlp: Exporters<opentelemetry_otlp::MetricExporter>,
     temporality: Temporality,
     delivery: Arc<Delivery>,
 }
 
 impl PushMetricExporter for Exporter {
     async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
-        self.delivery.send(1, || self.otlp.export(metrics)).await
+        self.delivery.send(1, |protocol| self.otlp.get(protocol).export(metrics)).await
     }
 
     fn force_flush(&self) -> OTelSdkResult {

@@ -3,7 +3,7 @@
 //! Read here rather than by the SDK, which ignores or misreads several variables and says so to nobody. Everything is
 //! a function of a look-up closure: no process environment in tests. As the specification asks, an empty variable is
 //! an unset one, and an unreadable number or name is ignored with a warning; only what would send spans nowhere
-//! without a word (endpoint, protocol) is an error.
+//! without a word (an invalid endpoint) is an error.
 
 mod collector;
 mod limits;
@@ -14,7 +14,7 @@ mod values;
 use std::time::Duration;
 
 use crate::propagators::Propagators;
-use collector::Signal;
+pub(super) use collector::Signal;
 use values::Environment;
 
 pub use collector::{CollectorSettings, DEFAULT_ENDPOINT, Protocol, TlsSettings};
@@ -126,7 +126,7 @@ impl TelemetrySettings {
             environment.choice("PILLION_LOG_FORMAT", &[("human", LogFormat::Human), ("json", LogFormat::Json)]);
         let log_filter = ["PILLION_LOG", "RUST_LOG"].iter().find_map(|name| environment.text(name));
         let is_disabled = environment.text("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let export = (!is_disabled && is_export_wanted(&mut environment)).then(|| export(&mut environment));
+        let export = (!is_disabled && is_export_wanted(&mut environment)).then(|| export(&mut environment)).flatten();
         let metrics = if is_disabled { None } else { metrics::read(&mut environment) };
         let logs = if is_disabled { None } else { logs::read(&mut environment) };
         let (warnings, problems) = environment.into_messages();
@@ -203,14 +203,14 @@ fn is_export_wanted(environment: &mut Environment<'_>) -> bool {
     is_otlp || (exporters.is_empty() && has_endpoint)
 }
 
-fn export(environment: &mut Environment<'_>) -> ExportSettings {
+fn export(environment: &mut Environment<'_>) -> Option<ExportSettings> {
     const DEFAULT_SCHEDULE_DELAY: Duration = Duration::from_secs(5);
     const DEFAULT_EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
     const DEFAULT_QUEUE_SIZE: usize = 2048;
     const DEFAULT_BATCH_SIZE: usize = 512;
     const QUEUE_WARNING_MIB: usize = 8;
 
-    let mut collector = collector::read(environment, Signal::Traces);
+    let mut collector = collector::read(environment, Signal::Traces)?;
     let export_timeout = environment.milliseconds("OTEL_BSP_EXPORT_TIMEOUT").unwrap_or(DEFAULT_EXPORT_TIMEOUT);
     collector.timeout = collector.timeout.min(export_timeout);
     let queue_size = environment.count("OTEL_BSP_MAX_QUEUE_SIZE").unwrap_or(DEFAULT_QUEUE_SIZE);
@@ -223,7 +223,7 @@ fn export(environment: &mut Environment<'_>) -> ExportSettings {
     }
     let batch_size = environment.count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE").unwrap_or(DEFAULT_BATCH_SIZE);
     let schedule_delay = environment.milliseconds("OTEL_BSP_SCHEDULE_DELAY").unwrap_or(DEFAULT_SCHEDULE_DELAY);
-    ExportSettings { collector, queue_size, batch_size: batch_size.min(queue_size), schedule_delay }
+    Some(ExportSettings { collector, queue_size, batch_size: batch_size.min(queue_size), schedule_delay })
 }
 
 #[cfg(test)]

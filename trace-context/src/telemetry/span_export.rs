@@ -11,7 +11,8 @@ use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Span, Spa
 
 use super::backlog::Backlog;
 use super::delivery::Delivery;
-use super::settings::{ExportSettings, Protocol, SpanLimits};
+use super::negotiation::Exporters;
+use super::settings::{ExportSettings, Protocol, Signal, SpanLimits};
 use super::{TelemetryError, attribute_length, exporter};
 use crate::redact;
 
@@ -32,14 +33,14 @@ impl Processor {
         limits: SpanLimits,
         resource: &Resource,
     ) -> Result<(Self, Arc<Delivery>), TelemetryError> {
-        let (delivery, mut otlp) = Delivery::start("spans", &settings.collector, exporter::spans)?;
-        otlp.set_resource(resource);
+        let (delivery, mut otlp) = Delivery::start(Signal::Traces, &settings.collector, exporter::spans)?;
+        otlp.iter_mut().for_each(|otlp| otlp.set_resource(resource));
         let backlog = Backlog::new(Arc::clone(&delivery), settings, "OTEL_BSP_MAX_QUEUE_SIZE");
         let config = BatchConfigBuilder::default()
             .with_max_queue_size(settings.queue_size)
             .with_max_export_batch_size(settings.batch_size)
             .with_scheduled_delay(settings.schedule_delay);
-        let exporter = Exporter { otlp, protocol: settings.collector.protocol, backlog: Arc::clone(&backlog) };
+        let exporter = Exporter { otlp, backlog: Arc::clone(&backlog) };
         let batches = BatchSpanProcessor::new(exporter, config.build());
         Ok((Self { batches: Arc::new(batches), backlog, limits }, delivery))
     }
@@ -68,8 +69,7 @@ impl SpanProcessor for Processor {
 
 #[derive(Debug)]
 struct Exporter {
-    otlp: opentelemetry_otlp::SpanExporter,
-    protocol: Protocol,
+    otlp: Exporters<opentelemetry_otlp::SpanExporter>,
     backlog: Arc<Backlog>,
 }
 
@@ -85,9 +85,9 @@ impl SpanExporter for Exporter {
                 request.push(span);
             }
             let count = request.len();
-            let export = || match self.protocol {
-                Protocol::Grpc => self.otlp.export(request.clone()),
-                Protocol::HttpProtobuf => self.otlp.export(std::mem::take(&mut request)),
+            let export = |protocol| match protocol {
+                Protocol::Grpc => self.otlp.get(protocol).export(request.clone()),
+                Protocol::HttpProtobuf => self.otlp.get(protocol).export(std::mem::take(&mut request)),
             };
             self.backlog.send(count, bytes, export).await;
         }
@@ -97,6 +97,8 @@ impl SpanExporter for Exporter {
 
 /// Masks the credentials of URLs, as in log lines, and applies the attribute length limit.
 pub(super) fn sanitize(span: &mut SpanData, limits: &SpanLimits) {
+    // The system clock may have been set back.
+    span.end_time = span.end_time.max(span.start_time);
     // On short texts, the search for one byte is much quicker.
     let masked = |text: &str| (text.as_bytes().contains(&b':') && text.contains("://")).then(|| redact::text(text));
     let mask_all = |attributes: &mut [KeyValue]| {

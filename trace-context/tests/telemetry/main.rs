@@ -9,5 +9,6 @@ mod http;
 mod http_client;
 mod logs;
 mod metrics;
+mod negotiation;
 mod process;
 mod retries;

@@ -48,8 +48,10 @@ async fn a_connection_that_closes_without_a_response_is_retried() {
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move {
             listener.accept().await.unwrap().0.read_u8().await.unwrap();
-            let (mut second, _) = listener.accept().await.unwrap();
-            let _ = copy_bidirectional(&mut second, &mut TcpStream::connect(("127.0.0.1", port)).await.unwrap()).await;
+            while let Ok((mut next, _)) = listener.accept().await {
+                let mut collector = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+                tokio::spawn(async move { copy_bidirectional(&mut next, &mut collector).await });
+            }
         });
         assert_eq!(export(&endpoint, variables).await, DELIVERED, "{variables:?}");
     }

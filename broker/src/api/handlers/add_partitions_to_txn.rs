@@ -129,7 +129,8 @@ fn ask(
         };
         settle(result_of(transactional_id, &topics, |_, _| code));
     };
-    broker.transactions.reserve_if_due(shard, &id, producer);
+    let may_write = |topic: &str| access.is_allowed_quietly(Operation::Write, Resource::Topic(topic));
+    broker.transactions.reserve_if_due(&id, producer, may_write);
     shard.add_partitions(&id, add, Box::new(reply));
 }
 

@@ -8,6 +8,7 @@
 //! leaves the event loop.
 
 use std::collections::HashSet;
+use std::time::Instant;
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::list_offsets::{
@@ -21,6 +22,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::check_leader;
 use crate::partition::{Isolation, Partition};
 use crate::security::{Operation, Resource};
+use crate::storage::log::SKIPPED_EPOCHS;
 use crate::storage::log::TimestampedOffset;
 
 const LATEST: i64 = -1;
@@ -46,7 +48,7 @@ pub(crate) fn handle(call: Call, request: ListOffsetsRequest) -> Flow {
 
 fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let (broker, version) = (&call.broker, call.version());
-    let repeated = repeated(request);
+    let (repeated, client) = (repeated(request), call.client_name());
     let topics = request.topics.iter().map(|asked| {
         let authorized = call.authorize(Operation::Describe, Resource::Topic(&asked.name)).map_err(ErrorCode::from);
         let topic = broker.topics.by_name(&asked.name);
@@ -63,8 +65,18 @@ fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
                 .and_then(|held| {
                     check_leader(broker)?;
                     check_leader_epoch(partition.current_leader_epoch, broker.leader_epoch())?;
-                    let found = find(held, partition.timestamp, Isolation::from_level(request.isolation_level));
-                    found.map(|(found, epoch)| (found, epoch.unwrap_or(broker.leader_epoch())))
+                    let (mut found, mut epoch) =
+                        find(held, partition.timestamp, Isolation::from_level(request.isolation_level))?;
+                    if let Some(rejoining) = &broker.rejoining
+                        && partition.timestamp == LATEST
+                        && rejoining.is_resetting(&client, &asked.name, index, Instant::now())
+                    {
+                        let restored = held.end_of_epoch(broker.leader_epoch() - SKIPPED_EPOCHS);
+                        let end = restored.map_or(0, |(_, end)| end).max(held.offsets().log_start_offset);
+                        found.offset = found.offset.min(end);
+                        epoch = Some(held.epoch_at(found.offset));
+                    }
+                    Ok((found, epoch.unwrap_or(broker.leader_epoch())))
                 });
             match found {
                 Ok((found, leader_epoch)) => ListOffsetsPartitionResponse {

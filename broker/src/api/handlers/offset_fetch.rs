@@ -7,6 +7,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_fetch::{
@@ -24,6 +25,7 @@ use crate::coordinator::groups::record::CommittedOffset;
 use crate::coordinator::groups::shard::GroupShard;
 use crate::metadata::catalogue::TopicsSnapshot;
 use crate::security::{Access, Operation, Resource};
+use crate::state::rejoining::{ClientName, Rejoining};
 
 /// The first version that names topics by id.
 const BY_ID: i16 = 10;
@@ -40,10 +42,19 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
     let groups: Vec<_> = groups.into_iter().filter(|group| seen.insert(group.group_id.clone())).collect();
     let topics = call.broker.topics.snapshot();
     let access = call.access();
+    let client = Arc::new(call.client_name());
     let responder = call.responder;
     let gathering = Arc::new(Gathering::new(groups.len(), move |groups| respond(responder, version, groups)));
     for (position, asked) in groups.into_iter().enumerate() {
-        let asked = Asked { version, is_stable, topics: Arc::clone(&topics), access: access.clone(), group: asked };
+        let asked = Asked {
+            version,
+            is_stable,
+            topics: Arc::clone(&topics),
+            access: access.clone(),
+            group: asked,
+            client: Arc::clone(&client),
+            rejoining: call.broker.rejoining.clone(),
+        };
         let gathering = Arc::clone(&gathering);
         let group_id = asked.group.group_id.clone();
         let authorized = access.authorize(Operation::Describe, Resource::Group(&group_id));
@@ -85,6 +96,8 @@ struct Asked {
     topics: Arc<TopicsSnapshot>,
     access: Access,
     group: OffsetFetchRequestGroup,
+    client: Arc<ClientName>,
+    rejoining: Option<Arc<Rejoining>>,
 }
 
 impl Asked {
@@ -145,10 +158,14 @@ impl Asked {
         }
         // A deleted topic's offsets are forgotten a moment later, or after a crash not at all: they are not its successor's.
         let topic_id = self.topics.by_name(name).map(|topic| topic.id);
-        partition(
-            index,
-            committed.filter(|committed| committed.topic_id.is_nil() || Some(committed.topic_id) == topic_id),
-        )
+        let committed = committed.filter(|it| it.topic_id.is_nil() || Some(it.topic_id) == topic_id);
+        if let Some(rejoining) = &self.rejoining
+            && committed.is_none_or(|it| it.offset < 0)
+            && core.has_members(&self.group.group_id)
+        {
+            rejoining.found_no_offset(&self.client, name, index, Instant::now());
+        }
+        partition(index, committed)
     }
 
     /// By id only what still has one.

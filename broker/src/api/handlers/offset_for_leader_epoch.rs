@@ -53,5 +53,8 @@ fn end_of_epoch(
     if asked.leader_epoch == leader_epoch {
         return Ok((leader_epoch, partition.offsets().high_watermark));
     }
+    if (0..leader_epoch).contains(&asked.leader_epoch) {
+        return Ok(partition.end_of_consumed_epoch(asked.leader_epoch));
+    }
     Ok(partition.end_of_epoch(asked.leader_epoch).unwrap_or((-1, -1)))
 }

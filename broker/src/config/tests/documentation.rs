@@ -1,10 +1,10 @@
-//! docs/storage.md lists every topic setting with its broker setting and default. The broker's own settings are in the
-//! generated docs/configuration.md.
+//! docs/configuration.md ends with every topic setting, its broker setting and its default. Edit that table in
+//! pillion/src/cli/config/page.md.
 
 use super::*;
 
 /// The page, from the repository's root.
-const PAGE: &str = "docs/storage.md";
+const PAGE: &str = "docs/configuration.md";
 
 fn page() -> String {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(PAGE);
@@ -27,7 +27,7 @@ fn topic_rows() -> Vec<String> {
 }
 
 #[test]
-fn the_storage_page_lists_exactly_the_topic_settings_with_their_defaults() {
+fn the_manual_lists_exactly_the_topic_settings_with_their_defaults() {
     let page = page();
     let section = page.lines().skip_while(|line| *line != "## Topic settings");
     let mut listed: Vec<_> = section.filter(|line| line.starts_with("| `")).collect();

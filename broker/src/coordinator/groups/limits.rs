@@ -68,6 +68,8 @@ pub(crate) struct GroupLimits {
     pub(crate) cluster: Arc<dyn Cluster>,
     /// Whether the broker is a member of a replica set, where topics are also deleted while no coordinator runs.
     pub(crate) is_replicated: bool,
+    /// Whether a missing group may have been lost in a restore.
+    pub(crate) follows_restore: bool,
 }
 
 impl GroupLimits {
@@ -102,11 +104,16 @@ impl From<&BrokerConfig> for GroupLimits {
             initial_rebalance_delay: config.group_initial_rebalance_delay,
             group_size_max: config.group_size_max.min(GROUP_SIZE_CEILING),
             offset_metadata_max: config.offset_metadata_bytes_max,
-            offsets_retention: config.offsets_retention,
+            offsets_retention: if config.deletes_nothing {
+                Duration::from_secs(u32::MAX.into())
+            } else {
+                config.offsets_retention
+            },
             memory: CoordinatorMemory::default(),
             modern: config.consumer_groups.clone(),
             cluster: Arc::new(BrokerCluster::default()),
             is_replicated: false,
+            follows_restore: config.follows_restore,
         }
     }
 }

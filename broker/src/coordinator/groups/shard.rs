@@ -26,6 +26,7 @@ use super::offsets::Offsets;
 use crate::accounting::Charge;
 use crate::coordinator::runtime::Growth;
 
+pub(crate) mod activity;
 mod commit;
 mod delete;
 mod describe;

@@ -24,6 +24,7 @@ pub(crate) use super::shard::{Position, Start};
 use super::window::{Owner, Run};
 use super::{Refusal, UNAVAILABLE};
 use crate::config::BrokerConfig;
+use crate::coordinator::groups::shard::activity::Reading;
 use crate::coordinator::runtime::moment::Moment;
 use crate::coordinator::runtime::{Action, CoordinatorMemory, Hosted, Shards, WaiterId};
 use crate::metadata::catalogue::{GroupConfigs, Topic, Topics};
@@ -292,6 +293,28 @@ impl ShareCoordinator {
         } else {
             progress
         }
+    }
+
+    /// A group's start offsets in these topics.
+    ///
+    /// # Errors
+    /// The reason that a shard does not serve.
+    pub(crate) fn readings(
+        &self,
+        group: &Arc<str>,
+        topic_ids: &[Uuid],
+    ) -> Result<BTreeMap<Arc<str>, Reading>, ErrorCode> {
+        self.check_loaded()?;
+        let (mut progress, mut readings) = (Vec::new(), BTreeMap::<_, Reading>::new());
+        for shard in self.shards.all() {
+            progress.extend(shard.ask(|core, _| progress_in(core, group, &self.topics))?);
+        }
+        for one in self.with_new_partitions(progress, topic_ids) {
+            if topic_ids.contains(&one.topic_id) && one.start_offset != NO_OFFSET {
+                readings.entry(one.topic).or_default().offsets.insert(one.partition, one.start_offset);
+            }
+        }
+        Ok(readings)
     }
 
     /// The runs of each of a group's partitions. They are copied one partition at a time.

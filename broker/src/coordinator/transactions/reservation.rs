@@ -2,8 +2,8 @@
 //!
 //! Each record has the whole list, because compaction keeps only the last one. Adding n partitions one by one would
 //! therefore write n²/2 entries. So after 32 additions, the next record also lists the other partitions of the topics that
-//! this producer id writes to, and adding one of those writes nothing. A topic that is new to the producer still costs a
-//! whole record: to guess it could put a marker into a topic that the producer may not write to.
+//! this producer id writes to, and adding one of those writes nothing. A transaction that already has many topics also
+//! lists those with similar names that its client may write to. After a restart, they get a marker even if they were never added.
 //!
 //! Why this is safe:
 //! - The record is the one that the producer would have caused by adding those partitions. Compaction, backups, earlier

@@ -210,3 +210,27 @@ fn a_status_that_a_later_one_has_overtaken_is_ignored_unless_its_sender_numbers_
         assert_eq!(set.view(2).live_in_sync().count(), in_sync);
     }
 }
+
+#[test]
+fn records_that_cannot_be_copied_are_awaited_until_a_repair_or_an_operators_election() {
+    for (is_in_sync, is_repaired) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut set = formed_with(2, 1, |settings| settings.stopped_cleanly = true);
+        set.kill(1);
+        assert!(is_in_sync || set.run_until(2, |set| set.view(0).in_sync.len() == 1));
+        set.kill(0);
+        set.go_back(0);
+        set.model.unreadable = Some(1);
+        set.model.start(0);
+        set.pass(1);
+        set.model.start(1);
+        assert_eq!((set.leader(0, 12), set.waiting_for(0)), (None, vec![1]));
+        assert!((0..2).all(|host| set.view(host).would_lose_records));
+        if is_repaired {
+            set.model.unreadable = None;
+            set.assert_whole(2);
+        } else {
+            assert_eq!(set.command(0, Command::ElectUnclean), Ok(()));
+            assert!(set.view(0).unclean_epoch.is_some() && set.commits());
+        }
+    }
+}

@@ -88,6 +88,8 @@ pub(super) enum Input {
     SourcesChecked(bool),
     Verified(i32),
     Compared(i32, Option<Standing>, bool),
+    /// A comparison has found records that it cannot copy.
+    FoundMore(i32),
     Floor(u8),
     Command(Command),
     Shutdown,
@@ -200,6 +202,8 @@ pub(super) struct Model {
     /// The number of lost disks that may lose a record.
     pub(super) floor: u8,
     pub(super) mutation: Option<Mutation>,
+    /// A host from which a comparison cannot copy.
+    pub(super) unreadable: Option<usize>,
     /// The answers to commands, stops and halts, with their hosts. A search does not keep them.
     pub(super) notices: Vec<(usize, Action)>,
     pub(super) machines: Table<Machine>,
@@ -282,6 +286,7 @@ impl Model {
         let is_lossless = mutation == Some(Mutation::NoRepair);
         Self {
             world,
+            unreadable: None,
             settings: std::array::from_fn(|host| Settings { is_lossless, ..settings(host, size, configured) }),
             now_ms: 0,
             floor: floor as u8,
@@ -550,6 +555,9 @@ impl Model {
         let rank =
             |log: &Log| (log.last().filter(|_| !self.has(Mutation::EpochsNotCompared)).map(|last| last.0), log.len());
         let is_later = rank(theirs) > rank(own) && (is_in_sync || theirs.starts_with(own));
+        if is_later && self.unreadable == Some(donor) {
+            return self.feed(host, Input::FoundMore(epoch));
+        }
         if is_later {
             self.world.hosts[host].log = self.world.hosts[donor].log;
         }
@@ -651,7 +659,12 @@ impl Model {
             Input::SourcesChecked(are_reachable) => Event::SourcesChecked(Some(are_reachable)),
             Input::InDoubt => Event::InDoubt,
             Input::Verified(epoch) => Event::Verified { epoch },
-            Input::Compared(epoch, standing, has_copied) => Event::Compared { epoch, standing, has_copied },
+            Input::Compared(epoch, standing, has_copied) => {
+                Event::Compared { epoch, standing, has_copied, has_more: false }
+            }
+            Input::FoundMore(epoch) => {
+                Event::Compared { epoch, standing: Some(Standing::InDoubt), has_copied: false, has_more: true }
+            }
             Input::Floor(floor) => Event::Reconfigured { floor: floor.into(), elects_uncleanly: false },
             Input::Command(command) => Event::Command { id: 0, command },
             Input::Shutdown => Event::Shutdown,

@@ -410,16 +410,36 @@ fn a_lossless_failover_needs_no_repair() {
 }
 
 #[test]
-fn another_system_or_an_earlier_timeline_needs_an_operator() {
+fn a_set_follows_an_upgrade_once_all_members_are_present() {
+    for (size, floor) in [(1, 1), (2, 1), (3, 2)] {
+        for stopped in 0..=size {
+            let mut set = formed(size, floor);
+            set.model.world.primary.identity.system_id = 8;
+            (0..stopped).for_each(|host| set.kill(host));
+            for host in 0..stopped {
+                set.pass(3);
+                assert!(set.views().all(|view| view.arbiter == ArbiterState::OtherSystem { found: 8, expected: 7 }));
+                set.model.start(host);
+            }
+            set.pass(3);
+            set.assert_whole(size);
+            assert!(set.views().all(|view| view.arbiter == ArbiterState::Current));
+        }
+    }
+}
+
+#[test]
+fn an_older_row_on_another_system_or_an_earlier_timeline_needs_an_operator() {
     for (server, state) in [
         (ArbiterServer { system_id: 8, timeline: 1 }, ArbiterState::OtherSystem { found: 8, expected: 7 }),
         (ArbiterServer { system_id: 7, timeline: 1 }, ArbiterState::EarlierTimeline { found: 1, expected: 2 }),
     ] {
         let mut set = formed(3, 2);
+        let older = set.model.world.primary.row;
         set.fail_over(0);
         set.pass(1);
-        set.model.world.primary.identity = server;
-        set.pass(1);
+        (set.model.world.primary.identity, set.model.world.primary.row) = (server, older);
+        set.pass(3);
         assert!(set.view(0).arbiter == state && set.commits());
         assert_eq!(set.command(2, Command::Repair), Ok(()));
         set.assert_whole(3);

@@ -21,6 +21,7 @@ mod store;
 mod tests;
 mod topics;
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -89,6 +90,20 @@ impl Catalogue {
     /// [`CatalogueError`] when a record is not readable.
     pub(crate) fn topics(&self) -> Result<Vec<(String, TopicRecord)>, CatalogueError> {
         self.entries(TOPIC_PREFIX)
+    }
+
+    /// The topics whose last record in the log is a deletion. Blocks.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if the log cannot be read.
+    pub(crate) fn deleted_topics(&self) -> Result<HashSet<String>, CatalogueError> {
+        let mut deleted = HashSet::new();
+        self.store.read(0..self.end_offset(), |(key, value)| match key.strip_prefix(TOPIC_PREFIX) {
+            Some(name) if value.is_none() => drop(deleted.insert(name.to_owned())),
+            Some(name) => drop(deleted.remove(name)),
+            None => {}
+        })?;
+        Ok(deleted)
     }
 
     /// Whether nothing was ever written to it: the data directory is new, or another program's.

@@ -15,6 +15,7 @@ use crate::partition::appending::Hurry;
 use crate::partition::waiters::Turn;
 use crate::partition::{AppendError, Completion, Partition, Reserve, State};
 use crate::storage::log::{Log, LogError, LogPosition, LogSlice, ReadFrom};
+use crate::storage::losses::{self, Subject};
 
 /// How long a truncation waits for each of maintenance, the journal's checkpoint and the log's syncs.
 const QUIESCE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -170,10 +171,22 @@ impl ReplicaLog for Partition {
     ) -> Result<(), ReplicaError> {
         let state = self.follower_state()?;
         let (offset, high_watermark) = (state.log.divergence(epoch, end_offset).max(0), state.committed());
-        if state.log.would_lose(epoch, end_offset, high_watermark) && !is_unclean {
+        let would_lose = state.log.would_lose(epoch, end_offset, high_watermark);
+        if would_lose && !is_unclean {
             return Err(ReplicaError::BelowHighWatermark { offset, high_watermark });
         }
+        let path = state.log.directory().to_owned();
         drop(state);
+        if would_lose {
+            let detail = format!(
+                "An unclean election discarded the committed records from offset {offset} of partition {}. They are kept \
+                 in pillion-discarded as far as space allows.",
+                self.index
+            );
+            let (root, subject) = (path.parent().unwrap_or(&path), Subject::discarded(Some(&self.topic)));
+            losses::record(self.shared.disk(), root, subject, &detail)
+                .map_err(|source| LogError::Io { path, source })?;
+        }
         let end_of = |log: &Log| Ok(log.end_after_truncation(offset)?.map_or(0, |end| end.offset));
         self.rewind(offset, write_checkpoints, end_of, |log| log.truncate_to(offset, now_ms()))?;
         tracing::info!(topic = %self.topic, partition = self.index, offset, "truncated the log to match the leader's");

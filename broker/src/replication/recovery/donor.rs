@@ -27,7 +27,7 @@ pub(crate) fn respond(
     match request {
         _ if epoch < own_epoch || (needs_fence && epoch != own_epoch) => None,
         Request::Ends { skip } => {
-            let nothing = Ends { standing: Standing::InDoubt, logs: Vec::new(), next: None };
+            let nothing = Ends { standing: Standing::InDoubt, logs: Vec::new(), damaged: Vec::new(), next: None };
             line(&broker.map_or(nothing, |broker| ends(broker, epoch, standing, skip))).map(Bytes::from)
         }
         Request::Read { log, position, cleaned_offset } => {
@@ -38,13 +38,13 @@ pub(crate) fn respond(
     }
 }
 
-/// One page of the logs. Damaged ones are left out, and put the member in doubt.
+/// One page of the logs. Damaged ones are listed separately, and put the member in doubt.
 fn ends(broker: &BrokerState, epoch: i32, standing: Standing, skip: usize) -> Ends {
     let topics = broker.topics.snapshot();
     let partitions =
         topics.all().flat_map(|topic| topic.partitions.iter().map(|it| ((topic.id, it.index()), Some(it))));
     let mut all = [(CATALOGUE, None)].into_iter().chain(partitions).skip(skip);
-    let mut ends = Ends { standing, logs: Vec::new(), next: None };
+    let mut ends = Ends { standing, logs: Vec::new(), damaged: Vec::new(), next: None };
     for ((topic_id, index), partition) in all.by_ref().take(PAGE_LOGS) {
         let log = broker.replica_log(topic_id, index).filter(|_| !partition.is_some_and(|it| it.is_damaged()));
         match log.and_then(|log| log.positions().ok()).filter(|log| log.latest_epoch < epoch) {
@@ -55,7 +55,10 @@ fn ends(broker: &BrokerState, epoch: i32, standing: Standing, skip: usize) -> En
                 end: log.log_end_offset,
                 epoch: log.latest_epoch,
             }),
-            None => ends.standing = Standing::InDoubt,
+            None => {
+                ends.standing = Standing::InDoubt;
+                ends.damaged.extend(partition.map(|it| ((topic_id.as_u128(), index), it.committed_checkpoint())));
+            }
         }
     }
     Ends { next: all.next().map(|_| skip + PAGE_LOGS), ..ends }

@@ -71,6 +71,12 @@ impl Access {
         (!self.is_allowed_quietly(Operation::Alter, Resource::Cluster)).then_some((user, host))
     }
 
+    /// The topics for which an ACL denies the operation. A prefix ends with `*`.
+    pub(crate) fn denied_topics(&self, operation: Operation) -> Vec<String> {
+        let Some((authorizer, subject)) = self.restricted() else { return Vec::new() };
+        authorizer.snapshot().denied_topics(subject, operation)
+    }
+
     fn restricted(&self) -> Option<(&Authorizer, Subject<'_>)> {
         let (authorizer, principal, host) = self.0.as_ref()?;
         Some((authorizer, Subject { user: principal.name(), host: *host }))

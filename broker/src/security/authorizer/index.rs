@@ -94,6 +94,14 @@ impl AclIndex {
         !denies_literal(WILDCARD) && literal.iter().chain(prefixed).any(is_usable)
     }
 
+    /// The topics for which an ACL denies the operation. A prefix ends with `*`. It scans the topics' ACLs.
+    pub(super) fn denied_topics(&self, subject: Subject<'_>, operation: Operation) -> Vec<String> {
+        let entries = self.section(TOPIC, LITERAL).chunks(1).chain(self.section(TOPIC, PREFIXED).chunks(1));
+        let denials =
+            entries.flat_map(|entry| applying(entry, subject, operation)).filter(|acl| acl.permission != ALLOW);
+        denials.map(|acl| acl.name.clone() + if acl.pattern_type == PREFIXED { WILDCARD } else { "" }).collect()
+    }
+
     fn section(&self, resource_type: i8, pattern_type: i8) -> &[Arc<Entry>] {
         equal_range(&self.0, |acl| (acl.resource_type, acl.pattern_type).cmp(&(resource_type, pattern_type)))
     }

@@ -6,9 +6,8 @@
 use std::time::Duration;
 
 use crate::clock::now_ms;
+use crate::storage::log::SKIPPED_EPOCHS;
 
-/// The leader epochs that the original may have used after its newest backup. Subscriptions detect a restore by this step.
-const SKIPPED_EPOCHS: i32 = 10_000;
 /// The start of 2024.
 const ORIGIN_MS: i64 = 1_704_067_200_000;
 /// The time in which the result rises by one.

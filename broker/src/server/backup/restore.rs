@@ -21,6 +21,7 @@ use crate::metadata::checkpoints::{self, LOG_STARTS};
 use crate::partition::PartitionCheckpoint;
 use crate::storage::data_directory::{CLEAN_MARKER, META, from_base64, restoring};
 use crate::storage::disk::{Disk, Entry, OpenFiles, RealDisk, residency};
+use crate::storage::log::format::names::log_file;
 use crate::storage::log::{Log, LogError, Opening, RestoringLog};
 use crate::storage::names::{CATALOGUE_DIRECTORY, KAFKA_EPOCHS, RECOVERY_POINTS, partition_of};
 
@@ -28,8 +29,9 @@ const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 /// The kernel is asked to write this much or more at once, so that the disk works while the caller fetches more.
 const WRITE_BACK_BYTES_MIN: usize = 256 << 10;
 const OPEN_FILES_MAX: usize = 16;
-/// Entries that leave a directory empty. The caller writes `restored.json`.
-const IGNORED: [&str; 4] = ["lost+found", ".lock", "meta.tmp", "restored.json"];
+/// Entries that leave a directory empty. `rm -r DIRECTORY/*` spares the hidden ones, and the caller writes the last three.
+const IGNORED: [&str; 8] =
+    ["lost+found", ".lock", ".reserve", CLEAN_MARKER, "meta.tmp", "restored.json", "restored.tmp", "pillion-empty"];
 
 /// Why a restore failed. The directory is then unchanged, or an unfinished restore.
 #[derive(Debug, Error)]
@@ -90,6 +92,26 @@ struct RestoredLog {
 }
 
 impl Restore {
+    /// Whether `directory` has no broker's data, apart from an unfinished restore. An unreadable one may have some.
+    #[must_use]
+    pub fn is_vacant(directory: &Path) -> bool {
+        [META, CATALOGUE_DIRECTORY].iter().all(|name| matches!(directory.join(name).try_exists(), Ok(false)))
+            || restoring::is_unfinished(&RealDisk, directory).unwrap_or(false)
+    }
+
+    /// Deletes a restored directory's data. The caller must know that it has served no client.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn discard(directory: &Path) -> Result<(), RestoreError> {
+        let _lock = lock(&RealDisk, directory)?;
+        let failed = |source| RestoreError::Io(directory.to_owned(), source);
+        restoring::begin(&RealDisk, directory).map_err(failed)?;
+        let mut entries = RealDisk.list(directory).map_err(failed)?;
+        entries.retain(|entry| entry.name != META && !IGNORED.contains(&&*entry.name));
+        entries.iter().try_for_each(|entry| RealDisk.remove(&entry.path)).map_err(failed)
+    }
+
     /// Creates and locks `directory`. It must be empty, or an unfinished restore, which is cleared.
     ///
     /// # Errors
@@ -103,16 +125,41 @@ impl Restore {
     /// # Errors
     /// [`RestoreError`].
     pub fn begin_on(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self, RestoreError> {
+        Self::open(disk, directory, false)
+    }
+
+    /// As [`Restore::begin`], but keeps the segments of an unfinished restore of the same backup. The caller still writes all
+    /// bytes, and may take those that it can verify from [`Restore::segment_path`].
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn begin_again(directory: &Path) -> Result<Self, RestoreError> {
+        Self::open(Arc::new(RealDisk), directory, true)
+    }
+
+    /// The file of a segment in a data directory.
+    #[must_use]
+    pub fn segment_path(directory: &Path, log: &str, base_offset: i64) -> PathBuf {
+        directory.join(log).join(log_file(base_offset))
+    }
+
+    fn open(disk: Arc<dyn Disk>, directory: &Path, keeps_segments: bool) -> Result<Self, RestoreError> {
         let root = directory.to_owned();
         let failed = |source| RestoreError::Io(root.clone(), source);
         // A directory that is refused does not even get a lock file.
         leftovers(&*disk, &root)?;
         disk.create_private_directory(&root).map_err(failed)?;
-        let lock = disk.lock(&root.join(".lock")).map_err(|error| match error.kind() {
-            io::ErrorKind::WouldBlock => RestoreError::InUse(root.clone()),
-            _ => failed(error),
-        })?;
-        leftovers(&*disk, &root)?.iter().try_for_each(|entry| disk.remove(&entry.path)).map_err(failed)?;
+        let lock = lock(&*disk, &root)?;
+        for entry in leftovers(&*disk, &root)? {
+            // The end of a restore appends to the internal logs.
+            if keeps_segments && entry.is_directory && !entry.name.starts_with("__") {
+                let files = disk.list(&entry.path).map_err(failed)?;
+                let is_kept = |it: &Entry| is_segment(it) && matches!(disk.length_of(&it.path), Ok(Some(1..)));
+                files.iter().filter(|it| !is_kept(it)).try_for_each(|it| disk.remove(&it.path)).map_err(failed)?;
+            } else {
+                disk.remove(&entry.path).map_err(failed)?;
+            }
+        }
         restoring::begin(&*disk, &root).map_err(failed)?;
         let files = Arc::new(OpenFiles::new(disk, OPEN_FILES_MAX));
         Ok(Self {
@@ -150,7 +197,7 @@ impl Restore {
             return Err(invalid("has impossible offsets"));
         }
         let path = self.root.join(directory);
-        if !self.disk().list(&path).map_err(|source| self.failed(source))?.is_empty() {
+        if !self.disk().list(&path).map_err(|source| self.failed(source))?.iter().all(is_segment) {
             return Err(invalid("is repeated, or differs from another only in case"));
         }
         let log = Log::nothing(Arc::clone(&self.files), &path, topic_id, Arc::default());
@@ -276,6 +323,17 @@ impl Restore {
     fn failed(&self, source: io::Error) -> RestoreError {
         RestoreError::Io(self.root.clone(), source)
     }
+}
+
+fn is_segment(entry: &Entry) -> bool {
+    entry.path.extension().is_some_and(|it| it == "log")
+}
+
+fn lock(disk: &dyn Disk, root: &Path) -> Result<Box<dyn Send + Sync>, RestoreError> {
+    disk.lock(&root.join(".lock")).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => RestoreError::InUse(root.to_owned()),
+        _ => RestoreError::Io(root.to_owned(), error),
+    })
 }
 
 /// The entries that an unfinished restore has left. Any other entry is an error.

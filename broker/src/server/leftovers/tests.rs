@@ -33,8 +33,10 @@ fn names(disk: &SimulatedDisk) -> Vec<String> {
 fn deleted_folders_go_unknown_ones_are_put_aside_known_ones_stay() {
     let folders = ["a-0", "a-1", "a-2", "b-0", "b-0.quarantined", "gone-0.123-delete", "notes", DIRECTORY];
     let disk = disk_with(&folders);
-    clear(&disk, Path::new(ROOT), &topics()).expect("clears");
+    clear(&disk, Path::new(ROOT), &topics(), |topic| topic == "b").expect("clears");
+    let [loss] = losses::read_on(&disk, Path::new(ROOT)).unwrap().try_into().unwrap();
+    assert!(loss.detail.contains("a-2.quarantined"), "{loss:?}");
     let left =
         ["__pillion_catalogue-0", "a-0", "a-1", "a-2.quarantined", "b-0.1.quarantined", "b-0.quarantined", "notes"];
-    assert_eq!(names(&disk), left);
+    assert_eq!(names(&disk), [&left[..], &[&format!("pillion-loss-{}", loss.id)]].concat());
 }

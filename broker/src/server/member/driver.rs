@@ -13,7 +13,7 @@ use super::exchanges::Exchanges;
 use super::handle::{Input, Shared};
 use super::term::{Failure, Term};
 use super::terms::{Change, Terms};
-use super::{report, saved};
+use super::{losses, report, saved};
 use crate::config::BrokerConfig;
 use crate::membership::{Action, Command, CommandError, Event, Machine, Role, Standing};
 use crate::replication::PeerId;
@@ -167,7 +167,14 @@ impl Driver {
         let shared = Arc::clone(&self.shared);
         match action {
             Action::Read => {
-                drop(self.background.spawn(async move { Ok(Some(Event::Read(shared.arbiter.read().await))) }))
+                let (disk, cluster_id) = (Arc::clone(&self.storage.disk), self.machine.cluster_id().cloned());
+                self.background.spawn(async move {
+                    let reading = shared.arbiter.read().await;
+                    if let (Ok(reading), Some(cluster_id)) = (&reading, cluster_id) {
+                        losses::report_stranded(&shared, disk, cluster_id, reading).await;
+                    }
+                    Ok(Some(Event::Read(reading)))
+                });
             }
             Action::Swap { expected_version, row } => {
                 self.background
@@ -268,6 +275,7 @@ impl Driver {
 
     /// Reports a leader's followers, or a follower's verification, to the machine.
     fn measure(&mut self) {
+        self.terms.iter_mut().flat_map(|terms| &mut terms.current).for_each(Term::settle_losses);
         let is_verified = self.shared.view.borrow().standing == Standing::Verified;
         if let Some(epoch) = self.term().and_then(Term::verified_epoch).filter(|_| !is_verified) {
             self.handle(Event::Verified { epoch });
@@ -391,6 +399,7 @@ impl Driver {
             }
             Input::Refused(address) => self.handle(Event::Refused { address }),
             Input::SourcesChecked(are_reachable) => self.handle(Event::SourcesChecked(are_reachable)),
+            Input::ProblemsChecked(is_critical) => self.handle(Event::ProblemsChecked(is_critical)),
             Input::Verified => self.measure(),
         }
     }

@@ -187,6 +187,11 @@ impl Membership for Shared {
     }
 }
 
+/// Notifies the other members of whether this process has a critical problem. Repeat it, because a busy member drops it.
+pub fn share_verdict(set: &ReplicaSet, is_critical: bool) {
+    let _ = set.0.inputs.try_send(Input::ProblemsChecked(is_critical));
+}
+
 /// A message for the driver.
 pub(super) enum Input {
     /// A peer's status, and the channel for this member's.
@@ -196,6 +201,7 @@ pub(super) enum Input {
     /// The fetcher may have been verified.
     Verified,
     SourcesChecked(Option<bool>),
+    ProblemsChecked(bool),
 }
 
 /// The member's own condition, as the driver last found it.

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::handle::Shared;
-use crate::membership::{Saved, document_field, with_document_field};
+use crate::membership::{Row, Saved, document_field, with_document_field};
 use crate::replication::PeerId;
 use crate::server::storage::Storage;
 use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::disk::Disk;
+use crate::storage::losses::{self, Subject};
 use crate::storage::names::REPLICA_SET;
 
 const VERSION: u32 = 1;
@@ -69,6 +70,8 @@ pub(super) async fn store(
     own: PeerId,
 ) -> Result<(), String> {
     let (config, is_first) = (shared.config(), shared.credentials.lock().is_none());
+    // Every member learns of an unclean election here, before it leads or truncates in that epoch.
+    let is_unclean = shared.local.lock().stored_epoch.is_some_and(|stored| saved.row.unclean_epoch > Some(stored));
     let mut has_warned = false;
     loop {
         let (storage, for_write, root) = (Arc::clone(&storage), Arc::clone(&saved), config.data_directory.clone());
@@ -78,7 +81,8 @@ pub(super) async fn store(
                 let is_founder = row.member(row.leader).is_some_and(|leader| leader.directory_id == own.directory_id);
                 storage.directory.lock().join(&row.cluster_id, is_founder).map_err(|error| causes::text(&error))?;
             }
-            Ok::<_, String>(write(&*storage.disk, &root, &for_write, own))
+            let recorded = if is_unclean { record_unclean_election(&*storage.disk, &root, row) } else { Ok(()) };
+            Ok::<_, String>(recorded.and_then(|()| write(&*storage.disk, &root, &for_write, own)))
         };
         match tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?? {
             Ok(()) => break,
@@ -91,6 +95,14 @@ pub(super) async fn store(
     }
     shared.stored(&saved, own);
     Ok(())
+}
+
+fn record_unclean_election(disk: &dyn Disk, root: &Path, row: &Row) -> io::Result<()> {
+    let detail = format!(
+        "An unclean election or a forced repair in epoch {} gave up any records that the new leader lacked.",
+        row.unclean_epoch.unwrap_or(row.epoch)
+    );
+    losses::record(disk, root, Subject::discarded(None), &detail)
 }
 
 fn write(disk: &dyn Disk, root: &Path, saved: &Saved, own: PeerId) -> io::Result<()> {

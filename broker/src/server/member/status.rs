@@ -83,6 +83,10 @@ pub struct ReplicaSetStatus {
     /// While no leader serves: the members that it waits for, because they may have records that the others lack.
     #[serde(default)]
     pub waiting_for: Vec<i32>,
+    /// Whether such records are known to exist, but cannot be copied. The set then waits for a repair of the disk, or for
+    /// [`crate::ReplicaSetCommand::ElectUnclean`].
+    #[serde(default)]
+    pub would_lose_records: bool,
     /// Whether the reporting member's logs have matched a leader's since it started; `None` from an earlier release.
     #[serde(default)]
     pub is_verified: Option<bool>,
@@ -109,6 +113,9 @@ pub struct MemberStatus {
     /// The leader's security settings that it lacks, in words. It is not elected then.
     #[serde(default)]
     pub missing_security_settings: Vec<String>,
+    /// Whether it has notified the reporting member of a critical problem.
+    #[serde(default)]
+    pub has_critical_problem: bool,
 }
 
 impl ReplicaSetStatus {
@@ -120,6 +127,7 @@ impl ReplicaSetStatus {
             listeners: member.listeners.iter().map(|(name, address)| (name.clone(), host_and_port(address))).collect(),
             is_in_sync: view.in_sync.contains(&member.node_id),
             is_silent: view.silent.contains(&member.node_id),
+            has_critical_problem: view.critical_peers.contains(&member.node_id),
             lag_records: lag_records(member.node_id),
             missing_security_settings: view.missing_protections.get(&member.node_id).cloned().unwrap_or_default(),
         };
@@ -138,6 +146,7 @@ impl ReplicaSetStatus {
             log_failure: None,
             copied_bytes: 0,
             waiting_for: Vec::from_iter(view.waiting_for.iter().copied()),
+            would_lose_records: view.would_lose_records,
             is_verified: Some(view.standing == Standing::Verified),
         }
     }

@@ -43,6 +43,9 @@ pub(super) struct Term {
     /// The fetcher, and the guard that ends the requests which were forwarded to its leader.
     following: Option<(Fetcher, DropGuard)>,
     faults: Arc<FetchFaults>,
+    /// Whether the member began to lead as the only one in sync.
+    is_only_copy: bool,
+    has_settled_losses: bool,
 }
 
 struct Leading {
@@ -118,7 +121,16 @@ impl Term {
             super::users::start(shared, &serving);
         }
         let fence = Fence { shared: Arc::clone(shared), state, hub, cluster };
-        Self { fence, serving, leading, following: None, faults: Arc::default() }
+        let is_only_copy = leading.is_some() && shared.view.borrow().in_sync.len() == 1;
+        Self {
+            fence,
+            serving,
+            leading,
+            following: None,
+            faults: Arc::default(),
+            is_only_copy,
+            has_settled_losses: false,
+        }
     }
 
     /// Ends all tasks and threads but the sync threads, and returns the state for its logs to be closed.
@@ -262,6 +274,15 @@ impl Term {
             is_idle: !self.fence.hub.has_waiters(),
             followers: service.progress(in_sync),
         })
+    }
+
+    /// Decides the suspected losses once the member serves, or has matched its leader.
+    pub(super) fn settle_losses(&mut self) {
+        let is_serving = matches!(self.leading, Some(Leading { gate: Gate::Open, .. }));
+        if !self.has_settled_losses && (is_serving || self.verified_epoch().is_some()) {
+            self.has_settled_losses = true;
+            super::losses::settle(&self.serving, self.is_only_copy);
+        }
     }
 
     pub(super) fn copy_progress(&self) -> Option<CopyProgress> {

@@ -169,10 +169,15 @@ impl Terms {
             tracing::warn!("discarding all logs because the catalogue is damaged, to copy them from the leader again");
             return self.discard(Storage::discard_all).await;
         }
-        let Some(topics) = self.current.as_ref().map(|term| term.state().topics.snapshot()) else { return };
-        let damaged = topics.all().flat_map(|topic| &topic.partitions).filter(|partition| partition.is_damaged());
-        let damaged: Vec<_> = damaged.map(|partition| (Arc::clone(partition.topic()), partition.index())).collect();
-        drop(topics);
+        let Some(state) = self.current.as_ref().map(|term| Arc::clone(term.state())) else { return };
+        let find_damaged = move || {
+            let topics = state.topics.snapshot();
+            let damaged = topics.all().flat_map(|topic| &topic.partitions).filter(|partition| partition.is_damaged());
+            // A log that cannot be recorded stays damaged, which causes another rebuild.
+            let recorded = damaged.filter(|partition| super::losses::suspect(&state, partition).is_ok());
+            Vec::from_iter(recorded.map(|partition| (Arc::clone(partition.topic()), partition.index())))
+        };
+        let damaged = tokio::task::spawn_blocking(find_damaged).await.unwrap_or_default();
         if !damaged.is_empty() {
             self.discard(move |storage, root| storage.discard(root, &damaged)).await;
         }
@@ -202,6 +207,7 @@ impl Terms {
         let lacks_records = comparison.is_incomplete && self.shared.view.borrow().standing != Standing::InDoubt;
         let is_in_doubt = lacks_records || comparison.has_lost_records || !replaceable.is_empty();
         self.events.extend(is_in_doubt.then_some(Event::InDoubt));
+        let has_more = comparison.has_more;
         drop(comparison);
         match &outcome {
             Ok(_) if has_copied => tracing::info!(donor = node_id, "copied the records that this member lacked"),
@@ -219,7 +225,7 @@ impl Terms {
         if !replaceable.is_empty() {
             self.discard(move |storage, root| storage.discard(root, &replaceable)).await;
         }
-        Event::Compared { epoch, standing, has_copied }
+        Event::Compared { epoch, standing, has_copied, has_more }
     }
 
     async fn begin(&mut self, epoch: Option<i32>) {

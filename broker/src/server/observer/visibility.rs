@@ -70,3 +70,40 @@ impl BrokerObserver {
         self.visibility.allows(Operation::Alter, Resource::Cluster)
     }
 }
+
+/// The topics that ACLs explicitly deny to a user. A prefix ends with `*`.
+#[derive(Debug, Clone, Default)]
+pub struct DeniedTopics {
+    /// The topics with a denial of Read or Describe.
+    pub reading: Vec<String>,
+    /// The topics with a denial of Write.
+    pub writing: Vec<String>,
+}
+
+impl DeniedTopics {
+    /// The current denials of an observer's user.
+    pub fn of(observer: &BrokerObserver) -> Self {
+        let denied = |operation| observer.visibility.0.iter().flat_map(move |access| access.denied_topics(operation));
+        Self {
+            reading: denied(Operation::Read).chain(denied(Operation::Describe)).collect(),
+            writing: denied(Operation::Write).collect(),
+        }
+    }
+
+    /// Whether the user must not see the events of a topic. `None` is an unknown topic, which may be any.
+    pub fn hides(&self, topic: Option<&str>) -> bool {
+        covers(&self.reading, topic)
+    }
+
+    /// Whether the user must not change the events of a topic.
+    pub fn forbids_writing(&self, topic: &str) -> bool {
+        self.hides(Some(topic)) || covers(&self.writing, Some(topic))
+    }
+}
+
+fn covers(patterns: &[String], topic: Option<&str>) -> bool {
+    let Some(topic) = topic else { return !patterns.is_empty() };
+    patterns
+        .iter()
+        .any(|pattern| pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix)))
+}

@@ -52,7 +52,7 @@ pub(crate) use listing::LogRange;
 pub(crate) use producers::{MarkerError, ProducerStates, SequenceError, Verdict};
 pub(crate) use recovery::Opening;
 pub(crate) use removal::Due;
-pub(crate) use restoring::RestoringLog;
+pub(crate) use restoring::{RestoringLog, SKIPPED_EPOCHS};
 pub(crate) use segments::Segments;
 pub(crate) use segments::read::{LogSlice, LogView, ReadFrom, Viewed};
 pub(crate) use segments::timestamps::TimestampedOffset;
@@ -221,6 +221,11 @@ impl Log {
     /// Whether there are records from `offset` on, other than transaction markers and aborted ones. Reads no file.
     pub(crate) fn has_records_from(&self, offset: i64) -> bool {
         self.record_end.offset() > offset.max(self.log_start_offset())
+    }
+
+    /// The offset after the last record that is neither a transaction marker nor aborted.
+    pub(crate) fn records_end(&self) -> i64 {
+        self.record_end.offset()
     }
 
     /// The offset the next record gets.

@@ -9,6 +9,7 @@ mod cut_off;
 mod damage;
 mod directory;
 mod load;
+mod loss;
 mod replay;
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,11 @@ impl Log {
             log.cleaned = CleanedOffset::load(&log.files).map_err(failed)?;
         }
         let durable_end = if found.sync_failed { log.sync_failed_at().map_err(failed)? } else { None };
+        if let Some(end) = durable_end
+            && log.config.is_async
+        {
+            loss::record(&log.files, end, None, "A sync had failed with log.durability=async.").map_err(failed)?;
+        }
         // What is deleted needs no recovery.
         let below = opening.recovery_point.min(durable_end.unwrap_or(i64::MAX)).max(first_offset);
         let everything = opening.clean && durable_end.is_none();

@@ -11,9 +11,11 @@ use std::sync::Arc;
 use pillion_wire::records::{BatchHeader, HEADER_BYTES};
 
 use super::scan::has_valid_offsets;
-use super::{Log, LogError};
+use super::{Log, LogError, SequenceError, Verdict};
 use crate::storage::disk::{DiskFile, FileKind};
 
+/// The leader epochs that the original may have used after its newest backup. Subscriptions detect a restore by this step.
+pub(crate) const SKIPPED_EPOCHS: i32 = 10_000;
 const CONTROL_BATCH_BYTES_MAX: usize = 64 << 10;
 /// A long log may name far more producers than its broker ever tracked at once. Idle ones are forgotten above this count.
 const PRODUCERS_MAX: usize = 20_000;
@@ -175,5 +177,23 @@ impl RestoringLog {
     fn invalid(&self, what: &str) -> LogError {
         let message = format!("{what} near offset {}", self.log.next_offset());
         self.log.failed(io::Error::new(io::ErrorKind::InvalidData, message))
+    }
+}
+
+impl Log {
+    /// Checks a batch's sequence. An idempotent producer's first batch after a restore may skip the sequences that were lost,
+    /// because the error is fatal to librdkafka.
+    pub(crate) fn check_sequence(&self, header: &BatchHeader, leader_epoch: i32) -> Result<Verdict, SequenceError> {
+        let is_restored = |offset| (0..=leader_epoch - SKIPPED_EPOCHS).contains(&self.epoch_at(offset));
+        match self.producers.check(header) {
+            Err(SequenceError::OutOfOrder { sequence, expected })
+                if sequence > expected
+                    && !header.is_transactional()
+                    && self.producers.last_offset_outside_transaction(header.producer_id).is_some_and(is_restored) =>
+            {
+                Ok(Verdict::Append)
+            }
+            verdict => verdict,
+        }
     }
 }

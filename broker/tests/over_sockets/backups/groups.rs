@@ -1,4 +1,4 @@
-//! Group members that outlive a restore.
+//! Group members and producers that outlive a restore.
 
 use pillion_broker::SimulatedDisk;
 use pillion_wire::ErrorCode;
@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::{restore_to_disk, take_cut};
 use crate::groups::member::{commit_request, coordinator, fetch, heartbeat, join_request, sync};
 use crate::groups::share::consumer::{ACCEPT, Consumer, GROUP, TOPIC, progress, queue, start_on};
-use crate::support::{Client, TestBroker};
+use crate::support::{Client, TestBroker, idempotent, produce};
 
 fn original() -> (TestBroker, Uuid) {
     let broker = start_on(&SimulatedDisk::new(), &[("group.initial.rebalance.delay.ms", "0")]);
@@ -123,4 +123,17 @@ fn a_share_group_loses_its_members_and_keeps_its_progress() {
     assert_ne!(consumer.acknowledge(&[(1, 1, &[ACCEPT])]), 0);
     assert_eq!(progress(&mut consumer.client), [(1, 1)]);
     assert_eq!(Consumer::join(&restored, "a", topic_id).fetch()[0].0, 1);
+}
+
+#[test]
+fn an_idempotent_producer_skips_its_lost_sequences_once() {
+    let send = |broker: &TestBroker, sequence| {
+        let response = produce(&mut broker.client(), TOPIC, 0, idempotent(&["a"], 3, 0, sequence));
+        (response.error_code, response.base_offset)
+    };
+    let (broker, _) = original();
+    let gap = (ErrorCode::OutOfOrderSequenceNumber.code(), -1);
+    assert_eq!([0, 5].map(|sequence| send(&broker, sequence)), [(0, 2), gap]);
+    let restored = restore(&broker);
+    assert_eq!([0, 5, 5, 9, 6].map(|sequence| send(&restored, sequence)), [(0, 2), (0, 3), (0, 3), gap, (0, 4)]);
 }

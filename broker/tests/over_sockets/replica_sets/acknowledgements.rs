@@ -84,12 +84,13 @@ fn a_batch_that_is_committed_on_fewer_members_than_its_topic_needs_is_reported()
     let mut client = set.leader_client();
     create_topic(&mut client, "raised", 1, &[("min.insync.replicas", "2")]);
     assert_eq!(produce(&mut client, "raised", 0, batch(&["a"])).error_code, 0);
+    // With the follower's acknowledgement, the batch would have enough copies.
+    let _unacknowledged = set.disk(2).hold_syncs_of(DATA);
     let held = set.disk(1).hold_syncs_of(first_segment("raised"));
     client.send(&produce_request("raised", 0, batch(&["b"])), 12);
     eventually("the append", || held.waiting() > 0);
-    set.kill(2);
-    set.await_in_sync(&[1]);
     held.release();
+    set.cut_power(2, 0);
     let result = client.receive::<ProduceRequest>(12).responses.remove(0).partition_responses.remove(0);
     assert_eq!(result.error_code, ErrorCode::NotEnoughReplicasAfterAppend.code());
 }

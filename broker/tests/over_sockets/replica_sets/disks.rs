@@ -4,7 +4,7 @@ use std::path::Path;
 
 use pillion_broker::Disk;
 
-use crate::replica_sets::recovery::delete_records;
+use crate::replica_sets::recovery::{delete_records, settled_losses};
 use crate::replica_sets::set::{DATA, Set};
 use crate::support::{Client, batch, create_topic, delete_topic, produce};
 
@@ -22,6 +22,7 @@ fn hands_over<T>(settings: &[(&str, &str)], fault: impl FnOnce(&Set, i32) -> T, 
     set.await_in_sync(&[1, 2, 3]);
     set.await_equal_replicas();
     assert_eq!(set.values(), ["before", "during"]);
+    assert_eq!(settled_losses(&set, leader), []);
 }
 
 #[test]
@@ -64,6 +65,7 @@ fn is_copied_again(damage: impl FnOnce(&Set, i32)) {
     set.await_equal_replicas();
     set.execute(pillion_broker::ReplicaSetCommand::Switchover { to: Some(follower) }).expect("it is in sync");
     assert_eq!(set.values(), ["first", "second"]);
+    assert_eq!(settled_losses(&set, follower), []);
 }
 
 #[test]

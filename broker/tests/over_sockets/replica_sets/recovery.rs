@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use pillion_broker::internal::losses::{self, Loss, LossKind};
 use pillion_broker::{Disk, ReplicaSetCommand};
 use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use pillion_wire::messages::{DeleteRecordsRequest, ProduceRequest};
@@ -61,6 +62,13 @@ fn start_damaged_first(set: &mut Set, damaged: i32) {
     set.await_in_sync(&[1, 2]);
 }
 
+/// A member's losses, once it has decided the suspected ones.
+pub(crate) fn settled_losses(set: &Set, node: i32) -> Vec<Loss> {
+    let files = || set.disk(node).list(Path::new(DATA)).expect("the disk works");
+    set.wait_for("the decision", || files().iter().all(|file| !file.name.contains("suspected")).then_some(()));
+    losses::list(&set.observer(node))
+}
+
 #[test]
 fn a_bit_that_flips_in_a_joint_crash_loses_nothing() {
     let places = [(2, RECORDS, 0), (0, RECORDS, 0), (1, OFFSET, 4), (0, OFFSET, 0), (1, EPOCH, 6), (0, EPOCH, 0)];
@@ -70,6 +78,7 @@ fn a_bit_that_flips_in_a_joint_crash_loses_nothing() {
         flip(&set, 2, SEGMENT, from_last, byte, bit);
         start_damaged_first(&mut set, 2);
         assert_eq!(set.values(), VALUES, "byte {byte} of batch {from_last} from the last");
+        (1..=2).for_each(|node| assert_eq!(settled_losses(&set, node), []));
         set.await_equal_replicas();
     }
 }
@@ -103,6 +112,7 @@ fn members_with_different_damaged_logs_complete_each_other() {
     (1..=2).for_each(|node| set.start(node));
     set.await_in_sync(&[1, 2]);
     assert_eq!((set.values().len(), read_all(&mut set.leader_client(), TOPIC, 1).len()), (3, 1));
+    (1..=2).for_each(|node| assert_eq!(settled_losses(&set, node), []));
     set.await_equal_replicas();
 }
 
@@ -134,6 +144,7 @@ fn a_member_with_a_damaged_catalogue_or_small_file_starts_and_rejoins() {
         set.execute(ReplicaSetCommand::Switchover { to: Some(3) }).expect("it is in sync");
         assert_eq!(list_offset(&mut set.client(3), TOPIC, 0, -2).offset, 1, "damage {number}");
         assert_eq!(set.values(), VALUES[1..], "damage {number}");
+        assert_eq!(settled_losses(&set, 3), [], "damage {number}");
     }
 }
 
@@ -198,4 +209,68 @@ fn a_recovery_does_not_revive_the_uncommitted_tail_of_an_earlier_leader() {
     (1..=2).for_each(|node| set.start(node));
     set.await_in_sync(&[1, 2]);
     assert_eq!(set.values(), VALUES);
+}
+
+#[test]
+fn damage_in_every_copy_of_a_record_is_a_loss() {
+    for is_only_copy in [true, false] {
+        let mut set = Set::formed(2, &[]);
+        if is_only_copy {
+            set.stop(2);
+            set.await_in_sync(&[1]);
+        }
+        VALUES.iter().for_each(|value| set.produce(value));
+        let holders = set.running();
+        crash(&mut set);
+        holders.iter().for_each(|node| flip(&set, *node, SEGMENT, 1, RECORDS, 0));
+        (1..=2).for_each(|node| set.start(node));
+        set.await_in_sync(&[1, 2]);
+        assert_eq!(set.values(), ["first"]);
+        for node in holders {
+            let [loss] = settled_losses(&set, node).try_into().expect("there is one loss");
+            assert_eq!((loss.kind, loss.topic.as_deref()), (LossKind::Discarded, Some(TOPIC)));
+        }
+    }
+}
+
+#[test]
+fn a_restored_member_waits_for_an_election_if_the_others_longer_log_is_damaged() {
+    // The first kind of damage is found by the copying, and the second keeps the log from opening.
+    for byte in [RECORDS, EPOCH + 1] {
+        let mut set = with_values(2);
+        let snapshot = set.snapshot(2);
+        ["fourth", "fifth"].into_iter().for_each(|value| set.produce(value));
+        set.arbiter.set_down(true);
+        (1..=2).for_each(|node| set.stop(node));
+        set.arbiter.set_down(false);
+        set.restore(2, &snapshot);
+        flip(&set, 1, SEGMENT, 1, byte, 0);
+        set.start(2);
+        set.wait_for("the election", || (set.status(2).epoch > 0).then_some(()));
+        set.start(1);
+        set.wait_for("the wait", || (1..=2).all(|node| set.status(node).would_lose_records).then_some(()));
+        assert_eq!((set.serving(), set.status(2).waiting_for), (None, vec![1]));
+        set.execute(ReplicaSetCommand::ElectUnclean { node_id: 2 }).expect("the operator accepts the loss");
+        set.await_in_sync(&[1, 2]);
+        assert_eq!(set.values(), VALUES);
+        assert!(settled_losses(&set, 2)[0].detail.contains("unclean election"));
+        assert!(settled_losses(&set, 1).iter().any(|loss| loss.topic.as_deref() == Some(TOPIC)));
+    }
+}
+
+#[test]
+fn a_set_that_an_empty_member_founded_reports_the_members_with_data_that_it_refuses() {
+    let mut set = with_values(2);
+    crash(&mut set);
+    set.arbiter.fail_over_to(None);
+    set.wipe(2);
+    set.start(2);
+    set.await_in_sync(&[2]);
+    assert!(set.try_start(1, set.config(1)).expect("it starts").halted().contains("belongs to cluster"));
+    let loss = set.wait_for("the report", || settled_losses(&set, 2).pop());
+    assert!(loss.kind == LossKind::Stranded && loss.detail.starts_with("Node 1 "), "{loss:?}");
+    set.wait_for("the note's removal", || set.arbiter.row().filter(|row| !row.document.contains("\"stranded\":{")));
+    set.stop(2);
+    set.start(2);
+    assert_eq!(settled_losses(&set, 2)[0].id, loss.id);
 }

@@ -5,6 +5,7 @@ use pillion_wire::ErrorCode;
 use super::looking::describe;
 use super::machine::{Machine, batch_now, transactional};
 use super::producer::{ID, Identity, add, end, find_coordinator, init, read_committed, stable, write};
+use crate::authorization::grants::{SETTINGS, WRITE, allow, logged_in, set_acls};
 use crate::support::{Client, create_topic, eventually, list_offset, read_all};
 
 /// A producer that adds partitions by request if it is classic, and otherwise by writing to them.
@@ -65,7 +66,7 @@ fn the_coordinators_log_grows_no_faster_than_the_partitions_of_a_topic() {
 }
 
 #[test]
-fn the_coordinators_log_grows_no_faster_than_the_topics_that_a_producer_has_used() {
+fn the_coordinators_log_grows_no_faster_than_new_or_used_topics() {
     let [few, many] = [40, 200].map(|count| {
         let machine = Machine::new(&[]);
         let mut producer = Producer::new(&machine, false);
@@ -73,10 +74,9 @@ fn the_coordinators_log_grows_no_faster_than_the_topics_that_a_producer_has_used
         for (topic, _) in partitions.clone() {
             create_topic(&mut producer.client, &topic, 1, &[]);
         }
-        producer.cost(partitions.clone());
-        producer.cost(partitions)
+        [producer.cost(partitions.clone()), producer.cost(partitions)]
     });
-    assert!(many <= 5 * few, "{few} and {many} bytes");
+    assert!(many[0] <= 5 * few[0] && many[1] <= 5 * few[1], "{few:?} and {many:?} bytes");
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn an_unused_reservation_is_not_repeated_for_each_new_topic() {
         let machine = Machine::new(&[]);
         let mut producer = Producer::new(&machine, false);
         let topics = (0..100).map(|index| (format!("t{index:03}"), 0));
-        for (topic, _) in topics.clone() {
-            create_topic(&mut producer.client, &topic, if topic == "t000" { partitions } else { 1 }, &[]);
-        }
-        producer.cost(topics)
+        let mut admin = machine.client();
+        producer.cost(topics.inspect(|(topic, _)| {
+            create_topic(&mut admin, topic, if topic == "t000" { partitions } else { 1 }, &[]);
+        }))
     });
     assert!(2 * wide <= 3 * narrow, "{narrow} and {wide} bytes");
 }
@@ -143,4 +143,53 @@ fn a_reservation_ends_with_its_transaction() {
     let mut client = machine.start();
     eventually("the coordinator", || describe(&mut client, ID).0 == 0);
     assert_eq!(describe(&mut client, ID).2, [("t".to_owned(), vec![45, 46])]);
+}
+
+#[test]
+fn an_addition_of_a_reserved_topic_survives_a_power_cut() {
+    for (is_classic, commit) in [(true, true), (false, true), (false, false)] {
+        let mut machine = Machine::new(&[]);
+        let mut producer = Producer::new(&machine, is_classic);
+        let topics = Vec::from_iter((0..45).map(|index| format!("t{index:03}")));
+        for topic in &topics {
+            create_topic(&mut producer.client, topic, 1, &[]);
+        }
+        create_topic(&mut producer.client, "unrelated", 1, &[]);
+        topics[..40].iter().for_each(|topic| producer.write(topic, 0));
+        machine.lose_unsynced();
+        producer.client = machine.start();
+        eventually("the coordinator", || describe(&mut producer.client, ID).0 == 0);
+        producer.end(commit);
+        assert_eq!(list_offset(&mut producer.client, "unrelated", 0, -1).offset, 0);
+        for (index, topic) in topics.iter().enumerate() {
+            assert_eq!(stable(&mut producer.client, topic, 0), 1 + i64::from(index < 40));
+            assert_eq!(read_committed(&mut producer.client, topic, 0).len(), usize::from(commit && index < 40));
+        }
+    }
+}
+
+#[test]
+fn a_topic_that_the_client_may_not_write_to_is_not_reserved() {
+    for is_classic in [true, false] {
+        let mut machine = Machine::new(&SETTINGS);
+        let mut admin = logged_in(machine.client(), "admin");
+        let topics = Vec::from_iter((0..42).map(|index| format!("t{index:03}")));
+        for topic in &topics {
+            create_topic(&mut admin, topic, 1, &[]);
+        }
+        find_coordinator(&mut admin);
+        let acls = topics[..41].iter().map(|topic| allow(2, topic, WRITE)).chain([allow(5, ID, WRITE)]);
+        set_acls(&mut admin, &Vec::from_iter(acls));
+        let mut client = logged_in(machine.client(), "alice");
+        let mut producer = Producer { identity: init(&mut client, ID, 5), client, is_classic };
+        topics[..40].iter().for_each(|topic| producer.write(topic, 0));
+        // Only a coordinator that has loaded the transaction writes markers to reserved topics.
+        machine.lose_unsynced();
+        let mut admin = logged_in(machine.start(), "admin");
+        eventually("the coordinator", || describe(&mut admin, ID).0 == 0);
+        producer.client = logged_in(machine.client(), "alice");
+        producer.end(true);
+        let [allowed, denied] = [40, 41].map(|index| list_offset(&mut admin, &topics[index], 0, -1).offset);
+        assert_eq!((allowed, denied), (1, 0), "classic: {is_classic}");
+    }
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::{AuditError, Context};
 use crate::admin::coverage::{self, Coverage, PruneError};
 use crate::config::{Delivery, SourceMode};
+use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Lsn, ask};
 use crate::progress::SourceName;
@@ -81,10 +82,9 @@ async fn peek(context: Context<'_>, needed: Lsn) -> Result<Option<String>, Prune
             _ => return Ok(None),
         }
     }
-    // The two statements are one implicit transaction.
+    // The statements are one implicit transaction.
     let query = format!(
-        "SET LOCAL statement_timeout = '30s';
-         SELECT count(*) < {PEEKED_CHANGES_MAX}, (array_agg(xid::text ORDER BY age(xid) DESC))[1]
+        "{SLOT_PEEK} SELECT count(*) < {PEEKED_CHANGES_MAX}, (array_agg(xid::text ORDER BY age(xid) DESC))[1]
          FROM pg_logical_slot_peek_binary_changes({slot}, NULL, {PEEKED_CHANGES_MAX},
              'proto_version', '1', 'publication_names', {})",
         literal(&identifier(&context.config.publication))

@@ -4,8 +4,10 @@
 //! found. A record's timestamp is its row's commit time, and a row that was written after that time was committed later.
 //! Such a row was therefore written after the connector's start, and its event would follow that record in the partition.
 //! Transaction ids prove neither: they are not in commit order, and an update or a table rewrite changes them.
+//! The topic's retention time and the gaps that the connector has recorded decide where no event was found.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::AuditOptions;
 use super::entries::{DEAD_LETTERS, Flags, NO_TOPIC, Place, Record};
@@ -29,6 +31,10 @@ pub(super) struct TopicLog {
     pub(super) doubt: Option<Unverifiable>,
     /// The partitions whose first records were deleted, each with the earliest commit time that was found in it.
     pub(super) truncated: BTreeMap<i32, Option<i64>>,
+    /// Rows after this time are younger than `retention.ms`.
+    pub(super) expiry: Option<i64>,
+    /// Whether a size limit or an event's own timestamp can remove the record of such a row.
+    pub(super) may_expire_early: bool,
 }
 
 /// The evidence of when the connector started to publish a table.
@@ -53,6 +59,8 @@ pub(super) struct Evidence {
     first_progress: Option<i64>,
     /// The most by which a row's time exceeded its commit time, as with a local time in a column without a time zone.
     clock_skew: i64,
+    /// The periods whose rows the connector is known to have skipped.
+    gaps: Vec<Range<i64>>,
 }
 
 impl Evidence {
@@ -71,7 +79,12 @@ impl Evidence {
             starts: BTreeMap::new(),
             first_progress,
             clock_skew: 0,
+            gaps: Vec::new(),
         }
+    }
+
+    pub(super) fn add_gap(&mut self, period_ms: Range<i64>) {
+        self.gaps.push(period_ms.start.saturating_mul(1000)..period_ms.end.saturating_mul(1000));
     }
 
     /// Adds a row that the connector is known to have handled, with its record if that was found.
@@ -105,19 +118,34 @@ impl Evidence {
         reason.map_or(Verdict::Missing, Verdict::Unverifiable)
     }
 
+    /// Whether a repair fails if it leaves out this unverifiable row, because its event should be in the topic.
+    pub(super) fn is_expected(&self, place: &Place, topic: u32, reason: Unverifiable) -> bool {
+        let is_young = self.logs.get(&topic).is_some_and(|log| self.is_after(place, log.expiry));
+        self.is_in_gap(place) || is_young && matches!(reason, Unverifiable::Retention | Unverifiable::IncompleteTopic)
+    }
+
+    fn is_in_gap(&self, place: &Place) -> bool {
+        self.gaps.iter().any(|gap| self.is_after(place, Some(gap.start)) && !self.is_after(place, Some(gap.end)))
+    }
+
     /// A way in which the topic may have lost the row's record. Every partition counts, because the number of
     /// partitions, and with it the row's partition, may have changed.
     fn loss_from(&self, topic: u32, place: &Place) -> Option<Unverifiable> {
         let log = self.logs.get(&topic)?;
-        let is_retained = log.truncated.values().all(|first| self.is_after(place, *first));
+        let is_retained = self.is_in_gap(place)
+            || (!log.may_expire_early && self.is_after(place, log.expiry))
+            || log.truncated.values().all(|first| self.is_after(place, *first));
         log.doubt.or((!is_retained).then_some(Unverifiable::Retention))
     }
 
     fn is_after_start(&self, place: &Place, flags: Flags) -> bool {
-        let shares_transaction =
-            |start: &TableStart| place.time.is_some_and(|time| start.transactions.contains(&(time, place.transaction)));
+        // A table rewrite gives earlier rows the same transaction id too.
+        let shares_transaction = |start: &TableStart| {
+            start.transactions.iter().any(|&(time, id)| id == place.transaction && Some(time) <= place.time)
+        };
         let follows_event = |start: &TableStart| self.is_after(place, start.first_commit) || shares_transaction(start);
         self.expects_all
+            || self.is_in_gap(place)
             || (self.has_since && place.time.is_some())
             || flags.has(Flags::LAST_HANDLED)
             || self.starts.get(&place.table).is_some_and(follows_event)

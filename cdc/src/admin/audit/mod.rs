@@ -28,8 +28,9 @@ use pillion_client::Client as KafkaClient;
 use pillion_trace_context::causes;
 use thiserror::Error;
 
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Control, ControlError};
+use crate::progress::gap::Gap;
 use crate::publish::KafkaCluster;
 use crate::readback::Sorter;
 use crate::router::Router;
@@ -138,8 +139,7 @@ pub async fn audit(
     if config.capture.is_enabled() {
         return Err(AuditError::NotReady(super::outbox_only::NO_OUTBOX.to_owned()));
     }
-    let router =
-        Router::new(config.router.clone()).map_err(AuditError::not_ready)?.with_row_bytes_max(config.row_bytes_max);
+    let router = config.new_router().map_err(AuditError::not_ready)?;
     let _lock = if options.repair { Some(repair::lock(config).await?) } else { None };
     let control = Control::connect(&config.postgres).await?;
     let client = KafkaClient::connect(KafkaCluster::new(config).client_config()).await.map_err(AuditError::cluster)?;
@@ -168,6 +168,11 @@ impl Context<'_> {
         let started = topics::first_progress_time(self, &scan.source).await?;
         // One of several tables may have been added to the connector later.
         let mut evidence = Evidence::new(self.config, self.options, logs, started.filter(|_| scan.table_count == 1));
+        if self.config.delivery == Delivery::ExactlyOnce {
+            let stored = KafkaCluster::new(self.config).read_stored(self.client, &scan.source).await;
+            let gap = stored.map_err(AuditError::cluster)?.and_then(|stored| Gap::of(&stored.headers));
+            gap.into_iter().flat_map(|gap| gap.skipped_ms).for_each(|period| evidence.add_gap(period));
+        }
         let mut absent = Sorter::new();
         let comparison = comparison::Comparison {
             topics: &scan.topics,
@@ -180,7 +185,12 @@ impl Context<'_> {
         let mut repair = self.options.repair.then(|| Repair::new(self, &scan.source));
         while let Some(Absent(place, key, flags)) = absent.next()? {
             match evidence.verdict(&place, key.topic, flags) {
-                Verdict::Unverifiable(reason) => report.add_unverifiable(reason, 1),
+                Verdict::Unverifiable(reason) => {
+                    report.add_unverifiable(reason, 1);
+                    if self.options.repair && evidence.is_expected(&place, key.topic, reason) {
+                        report.add_repair_failure(&key.id, &format!("it may be missing, but {reason}"));
+                    }
+                }
                 Verdict::Missing => {
                     report.add_missing(&key.id, scan.topics.name(key.topic));
                     if let Some(repair) = &mut repair {

@@ -14,8 +14,10 @@ use super::report::Audit;
 use super::rows::{self, PLACE_COLUMNS};
 use super::{AuditError, Context};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::postgres::profile::HOLD_LOCK;
 use crate::postgres::quoting::literal;
-use crate::postgres::{Control, NO_TRANSACTION_TIMEOUT, ask};
+use crate::postgres::{Control, ask};
+use crate::preflight::schemas::with_schemas;
 use crate::progress::SourceName;
 use crate::publish::{Asked, Cluster, KafkaCluster, PublishError, Publisher};
 use crate::router::OutboxEvent;
@@ -32,9 +34,7 @@ type Acknowledgement = <KafkaPublisher as Publisher>::Acknowledgement;
 pub(super) async fn lock(config: &ConnectorConfig) -> Result<Control, AuditError> {
     let control = Control::connect(&config.postgres).await?;
     let query = format!(
-        "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = 0; {}
-         SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0))",
-        NO_TRANSACTION_TIMEOUT,
+        "BEGIN ISOLATION LEVEL READ COMMITTED; {HOLD_LOCK} SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0))",
         literal(&format!("pillion repair {}", config.slot))
     );
     let is_locked = ask(control.client(), &query).await?.last().and_then(|row| row.get(0)) == Some("t");
@@ -106,6 +106,7 @@ impl<'a> Repair<'a> {
     ) -> Result<Vec<(Id, Acknowledgement)>, AuditError> {
         let router = self.context.router;
         let layout = router.layout(&table.relation).map_err(AuditError::not_ready)?;
+        let layout = with_schemas(self.context.control.client(), self.context.config, &table.relation, layout).await?;
         let mut rows = table.rows(self.context.control.client(), &select(table, batch)).await?;
         // With its original time, an old event might be deleted by retention at once.
         let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);

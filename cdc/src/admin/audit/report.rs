@@ -32,7 +32,7 @@ pub struct Audit {
     pub missing_events: Vec<AuditedEvent>,
     /// Up to 100 repeated events.
     pub repeated_events: Vec<AuditedEvent>,
-    /// Up to 100 missing events that the repair could not publish, each as its id and the cause.
+    /// Up to 100 missing or probably missing events that the repair did not publish, each as its id and the cause.
     pub repair_failures: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ pub struct AuditedEvent {
 pub enum Unverifiable {
     /// The row may predate the connector's first start.
     BeforeStart,
-    /// Retention or DeleteRecords may have removed the event or its dead letter.
+    /// Retention may have removed the event or its dead letter.
     Retention,
     /// The topic is compacted.
     Compaction,

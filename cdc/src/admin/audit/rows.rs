@@ -9,6 +9,7 @@ use super::{AuditError, AuditStage, Context};
 use crate::admin::row_time;
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::{ControlError, Lsn, ask};
+use crate::preflight::schemas::with_schemas;
 use crate::progress::SourceName;
 use crate::readback::Sorter;
 use crate::router::{Poison, PoisonContent, RouterOptions, TableLayout};
@@ -114,6 +115,7 @@ impl Expressions {
 impl Scanner<'_> {
     async fn read(&mut self, table: &Table, sql: &Expressions, report: &mut Audit) -> Result<(), AuditError> {
         let layout = self.context.router.layout(&table.relation).map_err(AuditError::not_ready)?;
+        let layout = with_schemas(self.context.control.client(), self.context.config, &table.relation, layout).await?;
         let facts = [sql.time.as_str(), &self.covered.condition, &sql.is_in_scope, &sql.predates_publication];
         let columns = table.columns(&[PLACE_COLUMNS, facts].concat());
         let query = format!("SELECT {columns} FROM {} WHERE {}", table.quoted(), table.filter);

@@ -10,8 +10,7 @@
 
 mod summary;
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +29,7 @@ use crate::postgres::{Control, Lsn, TableName};
 use crate::preflight::captured;
 use crate::publish::KafkaCluster;
 use crate::readback::{Extent, Keyed, Sorter, TopicReader, is_unknown, next_key};
-use crate::registry::Registry;
+use crate::registry::{Registry, RegistryError};
 use crate::source::chunks::Reader;
 use summary::{Kind, ROW, Summary};
 
@@ -66,6 +65,13 @@ pub struct Keys {
     pub count: u64,
     /// At most 100.
     pub listed: Vec<String>,
+}
+
+impl TableAudit {
+    fn new(table: TableName, skipped: Option<String>) -> TableAudit {
+        let (missing, extra, different) = Default::default();
+        TableAudit { table, skipped, equal: 0, changed: 0, unverifiable: 0, missing, extra, different }
+    }
 }
 
 impl Keys {
@@ -155,7 +161,7 @@ struct Auditor<'a> {
 impl Auditor<'_> {
     async fn run(&self, named: &[TableName]) -> Result<Vec<TableAudit>, AuditError> {
         let (config, url) = (self.config, self.control.url());
-        let (stored, tables) = self.tables(named).await?;
+        let (stored, tables, left_out) = self.tables(named).await?;
         let capture =
             Capture::new(&config.capture, url.database(), 0).of_source(&stored.source.system_id, &config.slot);
         let (mut reader, mut registry) =
@@ -166,9 +172,11 @@ impl Auditor<'_> {
                 .layout(&Table { name: &table.name, relation: &describe(table), details: &table.details })
                 .map_err(AuditError::not_ready)?;
             for subject in layout.subjects() {
-                subject.set_id(
-                    registry.register(subject.name(), subject.schema_text()).await.map_err(AuditError::not_ready)?,
-                );
+                subject.set_id(match registry.find(subject.name(), subject.schema_text()).await {
+                    // No record has this schema yet.
+                    Err(RegistryError::NotRegistered { .. }) => u32::MAX,
+                    id => id.map_err(AuditError::not_ready)?,
+                });
             }
             Ok::<_, AuditError>(layout)
         };
@@ -178,22 +186,10 @@ impl Auditor<'_> {
             let layout = layout(table).await?;
             let skipped = match scan_index(table) {
                 None => Some(NO_KEY.to_owned()),
-                Some(_) => (!layout.has_unique_key()).then(|| "its record key is not unique".to_owned()),
+                Some(_) if !layout.has_unique_key() => Some("its record key is not unique".to_owned()),
+                Some(_) => self.read_rows(&mut reader, (number, table), (&capture, &layout), &mut entries).await?,
             };
-            if skipped.is_none() {
-                self.read_rows(&mut reader, (number, table), (&capture, &layout), &mut entries).await?;
-            }
-            let (missing, extra, different) = Default::default();
-            let report = TableAudit {
-                table: table.name.clone(),
-                skipped,
-                equal: 0,
-                changed: 0,
-                unverifiable: 0,
-                missing,
-                extra,
-                different,
-            };
+            let report = TableAudit::new(table.name.clone(), skipped);
             subjects.push(Subject { report, is_truncated: false, truncates: BTreeMap::new() });
         }
         catch_up(self.control, config, self.wait).await?;
@@ -215,23 +211,40 @@ impl Auditor<'_> {
             subjects[usize::from(first.summary.table)].compare(&last);
             (self.on_progress)(AuditStage::Comparison, entries.taken(), entries.total());
         }
-        Ok(subjects.into_iter().map(|subject| subject.report).collect())
+        Ok(subjects.into_iter().map(|subject| subject.report).chain(left_out).collect())
     }
 
-    /// The tables to audit, once none of them has an unfinished snapshot.
-    async fn tables(&self, named: &[TableName]) -> Result<(StoredState, Vec<CapturedTable>), AuditError> {
+    /// The tables to audit, once none of them has an unfinished snapshot, and the selected ones that are left out.
+    async fn tables(
+        &self,
+        named: &[TableName],
+    ) -> Result<(StoredState, Vec<CapturedTable>, Vec<TableAudit>), AuditError> {
         let (config, deadline) = (self.config, Instant::now() + self.wait);
         loop {
             let stored = StoredState::read(self.control, config).await.map_err(AuditError::Cluster)?;
-            let mut tables = captured::list(config, &captured::load(self.control.client(), config).await?).to_vec();
-            tables.retain(|table| named.is_empty() || named.contains(&table.name));
-            if let Some(name) = named.iter().find(|name| tables.iter().all(|table| table.name != **name)) {
-                return Err(AuditError::NotReady(format!(
-                    "table {name} is not captured. Run `pillion doctor` for the cause"
-                )));
+            let selected = captured::load(self.control.client(), config).await?;
+            let mut left_out = BTreeMap::new();
+            for problem in captured::check(self.control.client(), config, &selected).await? {
+                if let Some(table) = problem.left_out().and_then(|oid| selected.table(oid)) {
+                    left_out.entry(selected.name(table)).or_insert(problem.message);
+                }
             }
+            let mut tables = captured::list(config, &selected).to_vec();
+            tables.retain(|table| {
+                (named.is_empty() || named.contains(&table.name)) && !left_out.contains_key(&table.name)
+            });
+            let mut names = BTreeSet::from_iter(named);
+            if named.is_empty() {
+                names.extend(selected.catalog.tables.iter().map(|table| selected.name(table)));
+                names
+                    .extend(selected.catalog.unmatched.iter().filter(|entry| !entry.is_pattern() || tables.is_empty()));
+            }
+            tables.iter().for_each(|table| _ = names.remove(&table.name));
+            let unknown = || "it is not captured. Run `pillion doctor` for the cause".to_owned();
+            let skipped =
+                |name: &TableName| TableAudit::new(name.clone(), Some(left_out.remove(name).unwrap_or_else(unknown)));
             match tables.iter().find(|table| stored.is_busy(table)) {
-                None => return Ok((stored, tables)),
+                None => return Ok((stored, tables, names.into_iter().map(skipped).collect())),
                 Some(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
                 Some(table) => {
                     return Err(AuditError::NotReady(format!(
@@ -243,33 +256,23 @@ impl Auditor<'_> {
         }
     }
 
+    /// Returns the reason if the table cannot be read.
     async fn read_rows(
         &self,
         reader: &mut Reader,
         (number, table): (u16, &CapturedTable),
         (capture, layout): (&Capture, &Layout),
         entries: &mut Sorter<Keyed<Summary>>,
-    ) -> Result<(), AuditError> {
-        let (table, wait, transaction) =
-            (Arc::new(table.clone()), Wait::Writers(self.wait), Transaction::new(0, Lsn::ZERO, Lsn::ZERO, 0, None));
-        let mut read = Read {
-            id: 0,
-            table,
-            order: None,
-            lower: Bound::Unbounded,
-            upper: None,
-            wait,
-            marks_start: false,
-            table_bytes_max: None,
-        };
+    ) -> Result<Option<String>, AuditError> {
+        let transaction = Transaction::new(0, Lsn::ZERO, Lsn::ZERO, 0, None);
+        let mut read = Read::first(Arc::new(table.clone()), Wait::Writers(self.wait));
         let (positions, mut records, mut done, mut deadline) =
             (layout.field_positions(), Vec::new(), 0, Instant::now() + self.wait);
         loop {
             let chunk = match reader.read(&read).await {
                 Err(Failure::Locked) if Instant::now() < deadline => continue,
-                chunk => chunk.map_err(|failure| {
-                    AuditError::NotReady(format!("table {} cannot be read: {}", read.table.name, explain(failure)))
-                })?,
+                Err(failure) => return Ok(Some(explain(failure))),
+                Ok(chunk) => chunk,
             };
             for row in &chunk.rows {
                 records.clear();
@@ -284,10 +287,8 @@ impl Auditor<'_> {
             }
             done += chunk.rows.len() as u64;
             (self.on_progress)(AuditStage::Rows, done, chunk.rows_estimated.unwrap_or(0).max(done));
-            let Some(cursor) = chunk.cursor else { return Ok(()) };
-            (read.order, read.lower, read.upper, read.wait) =
-                (Some(chunk.order), Bound::Excluded(cursor), chunk.end, Wait::Nothing);
-            deadline = Instant::now() + self.wait;
+            let Some(next) = read.after(chunk) else { return Ok(None) };
+            (read, deadline) = (next, Instant::now() + self.wait);
         }
     }
 
@@ -347,6 +348,7 @@ impl Subject {
         });
         let report = &mut self.report;
         match (row, kind.zip(last.map(|last| &last.summary))) {
+            _ if report.skipped.is_some() => {}
             (_, Some((Kind::Recent, _))) => report.changed += 1,
             (None, None | Some((Kind::Deleted, _))) => {}
             (Some(_), None) if self.is_truncated => report.unverifiable += 1,

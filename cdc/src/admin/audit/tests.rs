@@ -68,6 +68,7 @@ fn a_row_is_missing_only_if_it_was_written_after_a_found_event_committed_or_with
     evidence.add_handled(&place(100, 7), Some(&record(TOPIC, 0, 200)));
     assert_eq!(doubt(&evidence, place(201, 9)), None);
     assert_eq!(doubt(&evidence, place(100, 7)), None);
+    assert_eq!(doubt(&evidence, place(101, 7)), None, "with clock_timestamp()");
     let overlapping = place(150, 8);
     let rewritten = place(50, 7);
     let of_another_table = Place { table: 2, ..place(201, 9) };
@@ -110,5 +111,22 @@ fn an_id_that_debezium_wrote_as_json_is_the_rows_id() {
     }
     for other in [r#""42"#, r#"{"payload":"42"}"#] {
         assert_ne!(Id::new(other.as_bytes()), Id::new(b"42"), "{other}");
+    }
+}
+
+#[test]
+fn an_emptied_partition_explains_neither_a_young_row_nor_one_in_a_gap() {
+    let config = ConnectorConfig::new("postgresql://shop@localhost/shop".parse().unwrap(), Vec::new());
+    for may_expire_early in [false, true] {
+        let log = TopicLog { doubt: None, truncated: [(0, None)].into(), expiry: Some(9000), may_expire_early };
+        let mut evidence = Evidence::new(&config, &AuditOptions::default(), [(TOPIC, log)].into(), Some(5000));
+        evidence.add_gap(2..3);
+        assert_eq!(doubt(&evidence, place(2500, 1)), None);
+        assert_eq!(doubt(&evidence, place(9001, 1)).is_some(), may_expire_early);
+        assert!(evidence.is_expected(&place(9001, 1), TOPIC, Unverifiable::Retention));
+        for old in [place(1500, 1), place(8000, 1)] {
+            assert_eq!(doubt(&evidence, old), Some(Unverifiable::Retention));
+            assert!(!evidence.is_expected(&old, TOPIC, Unverifiable::Retention));
+        }
     }
 }

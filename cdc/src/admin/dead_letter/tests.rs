@@ -19,13 +19,12 @@ fn a_dead_letter_is_read_and_mended() {
 fn names_of_columns_are_quoted_and_their_texts_cast() {
     let row = Map::from_iter([("a\"b".to_owned(), Value::Null), ("id".to_owned(), Value::from("7"))]);
     let types = HashMap::from([("a\"b".to_owned(), "jsonb".to_owned()), ("id".to_owned(), "uuid".to_owned())]);
-    let (delete, insert) = statements("\"s\".\"t\"", "id", &row, &types, &[]).unwrap();
-    assert_eq!(delete, "delete from \"s\".\"t\" where \"id\" = ($1::text::jsonb ->> 'id')::uuid");
+    let insert = insert("t", row.keys(), |column| letter_value(column, &types)).unwrap();
     assert!(
         insert.contains("(\"a\"\"b\", \"id\")") && insert.contains("($1::text::jsonb ->> 'a\"b')::jsonb"),
         "{insert}"
     );
-    assert!(matches!(statements("t", "id", &row, &HashMap::new(), &[]), Err(WriteBackError::NoColumn(_))));
+    assert!(matches!(letter_value("other", &types), Err(WriteBackError::NoColumn(_))));
 }
 
 #[tokio::test]

@@ -10,9 +10,9 @@ use crate::catalog::Catalog;
 use crate::config::{ConnectorConfig, OnError, SourceMode};
 use crate::connector::{ConnectorError, RowPosition};
 use crate::postgres::pgoutput::{Message, decode};
+use crate::postgres::profile::STATUS;
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Control, ControlError, Lsn};
-use crate::router::Router;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A connector sends its position at least once a second, also while it waits for the broker.
@@ -76,8 +76,8 @@ pub async fn blocking_row(config: &ConnectorConfig) -> Option<ConnectorError> {
     let control = Control::connect(&config.postgres).await.ok()?;
     let client = control.client();
     let catalog = Catalog::of(client, &config.tables, &config.publication).await.ok()?;
-    let router = Router::new(config.router.clone()).ok()?.with_row_bytes_max(config.row_bytes_max);
-    client.batch_execute("begin; set local statement_timeout = '5s'").await.ok()?;
+    let router = config.new_router().ok()?;
+    client.batch_execute(&format!("begin; {STATUS}")).await.ok()?;
     // A change counts as at least 1 KiB, so at most 8 MiB and 8,192 of them are read.
     let query = "select data from (select data, sum(greatest(length(data), 1024)) over (rows unbounded preceding) as bytes
             from pg_logical_slot_peek_binary_changes($1::name, null, 1000, 'proto_version', '1', 'publication_names', $2)) changes

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use pillion_client::{Client, ErrorCode, NewTopic, TransactionalConfig};
+use pillion_client::{AclOperation, Client, ErrorCode, NewTopic, TransactionalConfig};
 use pillion_trace_context::causes;
 
 use super::{Finding, Reporter, Verdict, captured};
+use crate::admin::letters::access::permits;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::preflight::Check;
 use crate::progress::{SourceName, system_id_of};
@@ -13,6 +14,7 @@ use crate::publish::{KafkaCluster, progress_topic};
 
 /// Longest wait for an answer. A cluster that takes longer is as good as away.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+const CHECKED_TOPICS_MAX: usize = 50;
 /// Stands for the topics that rows are routed to.
 const TOPIC: &str = "outbox.event.pillion-doctor";
 
@@ -33,6 +35,9 @@ pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> 
                 false => findings.push(creation(&client, config, TOPIC).await),
             }
             findings.extend(progress(&client, config).await);
+            if config.kafka.recovers {
+                findings.extend(unreadable_topic(&client).await);
+            }
             reporter.report(&findings);
             findings.push(transactions(&client, config).await);
             client.shutdown().await;
@@ -77,6 +82,21 @@ pub(super) async fn creation(client: &Client, config: &ConnectorConfig, topic: &
             ),
         },
     }
+}
+
+/// A recovery compares the table with the topics, so it must read those that the connector may write.
+async fn unreadable_topic(client: &Client) -> Option<Finding> {
+    for topic in client.admin().list_topics().await.ok()?.iter().take(CHECKED_TOPICS_MAX).map(|it| &it.name) {
+        if permits(client, topic, &[AclOperation::Read]).await.ok()? == Some(false)
+            && permits(client, topic, &[AclOperation::Write]).await.ok()? == Some(true)
+        {
+            let message = format!(
+                "on.gap=recover reads the event topics and the dead letters, but the connector may not read {topic}. For the default names, run `pillion acl grant USER --operation read --topic 'outbox.*'`"
+            );
+            return Some(Finding { check: Check::Topics, verdict: Verdict::Warning, message });
+        }
+    }
+    None
 }
 
 /// Checks the slot's progress topics if there are any, and otherwise that the connector can create one.

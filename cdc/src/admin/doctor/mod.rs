@@ -16,7 +16,7 @@ use pillion_trace_context::causes;
 use tokio::sync::Notify;
 
 use crate::catalog::{Catalog, Source};
-use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::config::{ConnectorConfig, Delivery, SourceMode, unknown_converters};
 use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
@@ -289,7 +289,7 @@ impl Found {
             self.0.push(Finding::passed(Check::Slot, format!("{} is in use by {holder}", source.slot)));
         }
         self.slot_copies(control, &source.slot).await?;
-        let mut warnings = failover::warnings(client, &source.slot, config.capture.is_enabled()).await?;
+        let mut warnings = failover::warnings(client, config).await?;
         advice::settings(client, &mut warnings).await?;
         self.warn(Check::Settings, warnings);
         Ok(())
@@ -297,12 +297,27 @@ impl Found {
 
     async fn outbox(&mut self, client: &Client, config: &ConnectorConfig) -> Result<(), ControlError> {
         let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
-        self.report(preflight::replicated(client, config, &catalog).await?, &catalog, config);
-        if catalog.publication.is_none() {
+        let mut failures = preflight::replicated(client, config, &catalog).await?;
+        let pending = start::take_pending(config, &mut failures);
+        let is_first_start = !pending.is_empty() && failures.is_empty();
+        self.0.extend(pending);
+        self.report(failures, &catalog, config);
+        self.warn(Check::Columns, Vec::from_iter(unknown_converters(config)));
+        if catalog.publication.is_none() && is_first_start {
+            self.warn(Check::Tables, catalog.unmatched.iter().map(start::awaited).collect());
+        } else if catalog.publication.is_none() {
             for table in &catalog.unmatched {
                 self.of(Check::Tables, Verdict::Failed, CheckFailure::NoTable { table: table.clone() }.to_string());
             }
             self.warn(Check::Publication, Vec::from_iter(captured::default_slot_hint(client).await?));
+        }
+        if config.kafka.recovers {
+            for failure in preflight::unreadable(client, &catalog).await? {
+                if !matches!(failure, CheckFailure::NoTable { .. }) {
+                    self.of(Check::Tables, Verdict::Failed, format!("on.gap=recover reads the outbox, but {failure}"));
+                }
+            }
+            self.warn(Check::Columns, advice::row_order(client, &catalog, &config.router).await?);
         }
         if self.0.iter().all(|found| found.check != Check::Tables) && !catalog.tables.is_empty() {
             let state = if catalog.publication.is_some() { "published" } else { "can be published" };

@@ -4,15 +4,17 @@ use pillion_trace_context::causes;
 
 use super::{Finding, Verdict};
 use crate::admin::holder::reader;
-use crate::config::{ConnectorConfig, SnapshotMode, SourceMode};
+use crate::config::{Autocreate, ConnectorConfig, Delivery, SnapshotMode, SourceMode};
 use crate::connector::start::{choices, same_capture, start_lsn, start_position};
+use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
-use crate::postgres::{Control, ControlError, Lsn, ServerIdentity, SlotPosition, ask};
-use crate::preflight::{Check, captured, creation_note};
+use crate::postgres::{Control, ControlError, Lsn, ServerIdentity, SlotPosition, TableName, ask};
+use crate::preflight::{Check, CheckFailure, captured, creation_note};
 use crate::publish::inspection;
+use crate::source::polling::poller::of_stopped;
 use crate::source::polling::{self, Options, identity};
-use crate::source::snapshot::{self, of_stopped};
+use crate::source::snapshot;
 use crate::source::{ReplicationError, of_control, replication};
 
 /// How many changes of a slot's backlog doctor searches for the note of the slot's creation.
@@ -27,6 +29,39 @@ pub(super) async fn check(config: &ConnectorConfig) -> Option<Finding> {
         error => (Verdict::Failed, causes::text(&error)),
     };
     Some(Finding { check: Check::Slot, verdict, message })
+}
+
+/// Turns the failures that the connector's first start resolves into warnings. [`check`] finds out whether it is the first.
+pub(super) fn take_pending(config: &ConnectorConfig, failures: &mut Vec<CheckFailure>) -> Vec<Finding> {
+    let is_services =
+        config.autocreate().is_some() && config.delivery == Delivery::ExactlyOnce && !config.takes_slot_over();
+    let creates_slot = (is_services || config.source_options.snapshot == SnapshotMode::Initial)
+        && failures.iter().any(|failure| matches!(failure, CheckFailure::NoSlot { .. }));
+    let publishes = matches!(config.autocreate(), Some(Autocreate::AllTables | Autocreate::Filtered));
+    let verdict = if creates_slot { Verdict::Warning } else { Verdict::Failed };
+    let mut pending = Vec::new();
+    failures.retain(|failure| {
+        let message = match failure {
+            CheckFailure::NoTable { table } if is_services => awaited(table),
+            _ if !creates_slot => return true,
+            CheckFailure::NoSlot { name } => {
+                format!("{name} does not exist; the connector creates it at its first start")
+            }
+            CheckFailure::NoPublication { name } if publishes => {
+                format!("{name} does not exist; the connector creates it if its role may")
+            }
+            _ => return true,
+        };
+        pending.push(Finding { check: failure.check(), verdict, message });
+        false
+    });
+    pending
+}
+
+pub(super) fn awaited(table: &TableName) -> String {
+    format!(
+        "{table} does not exist; the connector waits for the service to create it. If it has another name, correct table.include.list"
+    )
 }
 
 async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
@@ -47,7 +82,9 @@ async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
     let has_predecessor = stored.as_ref().is_none_or(|stored| stored.end_lsn == Lsn::ZERO)
         && (other_system.is_some() || name.system_id != server.system_id);
     server.system_id.clone_from(&name.system_id);
-    if !is_polled && stored.is_none() {
+    if !is_polled && slot.confirmed == Lsn::ZERO {
+        (server.slot.is_new, server.slot.is_pending) = (true, true);
+    } else if !is_polled && stored.is_none() {
         server.slot.is_new = config.source_options.snapshot == SnapshotMode::Never
             && (slot.is_new || has_creation_note(&control, config, slot).await.map_err(of_control)?);
     }
@@ -87,10 +124,9 @@ async fn has_creation_note(
     slot: SlotPosition,
 ) -> Result<bool, ControlError> {
     let note = literal(&format!("{}{}", creation_note(&config.slot), slot.confirmed));
-    // The two statements are one implicit transaction.
+    // The statements are one implicit transaction.
     let query = format!(
-        "SET LOCAL statement_timeout = '30s';
-         SELECT FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX},
+        "{SLOT_PEEK} SELECT FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX},
              'proto_version', '1', 'publication_names', {}, 'messages', 'true')
          WHERE get_byte(data, 0) = ascii('M') AND position(convert_to({note}, 'UTF8') IN data) > 0",
         literal(&config.slot),

@@ -6,10 +6,12 @@
 pub(super) mod access;
 mod copies;
 mod letter;
+mod owner;
 mod redelivery;
 mod resolver;
 mod states;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -20,7 +22,8 @@ use pillion_trace_context::causes;
 use thiserror::Error;
 
 pub use self::letter::{Letter, LetterId};
-pub use self::resolver::{Correction, Outcome, Resolver};
+pub use self::owner::{Owner, slot_of};
+pub use self::resolver::{Correction, Outcome, Resolver, destination};
 pub use self::states::{LetterState, States, state_topic, transactional_id};
 use super::dead_letter::WriteBackError;
 use crate::config::{ConnectorConfig, OnError};
@@ -156,7 +159,7 @@ pub async fn scan_with_states(
 }
 
 /// A missing topic has no partitions.
-async fn extent_of(client: &Client, topic: &str) -> Result<Extent, LetterError> {
+pub(super) async fn extent_of(client: &Client, topic: &str) -> Result<Extent, LetterError> {
     match Extent::of(client, topic).await {
         Err(error) if is_unknown(&error) => Ok(Extent::default()),
         extent => Ok(extent?),
@@ -188,21 +191,40 @@ pub async fn connect(config: &ConnectorConfig) -> Result<Client, LetterError> {
     Ok(KafkaCluster::new(config).command_client().await?)
 }
 
-/// Counts the open letters in a connector's dead-letter topic.
+/// The letters in a connector's dead-letter topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Count {
+    /// The connector's letters in any state.
+    pub total: u64,
+    /// The connector's open letters.
+    pub open: u64,
+    /// The open letters of unknown connectors.
+    pub unclaimed: u64,
+}
+
+/// Counts a connector's letters. `known_slots` are those of the other connectors that are counted in this topic.
 ///
 /// # Errors
 /// If they or their states cannot be read within ten seconds.
-pub async fn count_open(config: &ConnectorConfig) -> Result<u64, LetterError> {
+pub async fn count(config: &ConnectorConfig, known_slots: &[&str]) -> Result<Count, LetterError> {
     let counting = async {
-        let mut open = 0;
+        let (mut count, topic) = (Count::default(), &config.dead_letter_topic);
         let client = connect(config).await?;
         if !has_letters(&client, config).await? {
-            return Ok(0);
+            return Ok(count);
         }
         // Without the states, the letters would be read for nothing.
-        access::check_states(&client, &config.dead_letter_topic, &[AclOperation::Read]).await?;
-        let denial = each_open(&client, config, |_| open += 1).await?;
-        denial.map_or(Ok(open), |reason| Err(LetterError::Forbidden(reason)))
+        access::check_states(&client, topic, &[AclOperation::Read]).await?;
+        let owner = Owner::of(&client, config).await;
+        let denial = scan_with_states((&client, &client), topic, READ_BYTES, |record, state| {
+            let (source, open) = (Letter(record).source(), u64::from(state == Some(LetterState::Open)));
+            if owner.owns(source) {
+                (count.total, count.open) = (count.total + 1, count.open + open);
+            } else if source.is_some_and(|source| !known_slots.contains(&slot_of(source))) {
+                count.unclaimed += open;
+            }
+        });
+        denial.await?.map_or(Ok(count), |reason| Err(LetterError::Forbidden(reason)))
     };
     let counted = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
     counted.unwrap_or_else(|_| Err(LetterError::Cluster("counting the dead letters timed out".into())))
@@ -248,6 +270,18 @@ pub(super) async fn count_sent(
         scan(client, &config.dead_letter_topic, READ_BYTES, add).await?;
     }
     Ok(count)
+}
+
+/// A time after every letter that was removed from a connector's topic; `None` if no remaining letter shows one.
+pub(super) async fn removed_before_ms(client: &Client, config: &ConnectorConfig) -> Result<Option<i64>, LetterError> {
+    let (topic, mut firsts) = (&config.dead_letter_topic, BTreeMap::new());
+    let note = |record: &ConsumedRecord| {
+        firsts.entry(record.partition).or_insert(record.timestamp_ms);
+        Ok(())
+    };
+    scan(client, topic, READ_BYTES, note).await?;
+    let is_known = extent_of(client, topic).await?.truncated().all(|partition| firsts.contains_key(&partition));
+    Ok(if is_known { firsts.into_values().max() } else { None })
 }
 
 async fn has_letters(client: &Client, config: &ConnectorConfig) -> Result<bool, LetterError> {

@@ -43,6 +43,17 @@ pub struct Correction {
     pub columns: Vec<(String, Option<String>)>,
 }
 
+impl Correction {
+    /// The corrected columns of a row, with their values.
+    fn values<'a>(&'a self, config: &'a ConnectorConfig) -> impl Iterator<Item = (&'a String, &'a Option<String>)> {
+        let named = [(&config.router.event_key, &self.key), (&config.router.event_payload, &self.payload)];
+        named
+            .into_iter()
+            .filter(|(_, value)| value.is_some())
+            .chain(self.columns.iter().map(|(column, value)| (column, value)))
+    }
+}
+
 /// The result of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -203,11 +214,19 @@ impl<'a> Resolver<'a> {
         if state == LetterState::Replayed {
             return Ok(Outcome::AlreadyReplayed);
         }
-        let letter = corrected(config, record, fix)?;
+        let (letter, added) = corrected(config, record, fix)?;
+        if !added.is_empty() {
+            RowWriter::connect(config, &letter).await?.check_columns(&added).await?;
+        }
         if let Mode::DryRun = self.mode {
             return Ok(Outcome::WouldWrite);
         }
-        let writer = RowWriter::connect(config, &letter).await?;
+        let mut writer = RowWriter::connect(config, &letter).await?;
+        let id_of = |letter: &DeadLetter| Some(letter.row.as_ref()?.get(&config.router.event_id)?.as_str()?.to_owned());
+        let former_id = record.value.as_ref().and_then(|value| id_of(&DeadLetter::read(value).ok()?));
+        if former_id != id_of(&letter) {
+            writer.former_id = former_id;
+        }
         if let Some(attempt) = self.entries.get(&id).and_then(|entry| entry.attempt.as_ref()) {
             let unknown = "an earlier replay did not finish, and the outbox does not show whether it took effect. If \
                 `pillion timeline` finds the event, dismiss the letter; otherwise run `pillion dead-letter replay --force`";
@@ -219,7 +238,8 @@ impl<'a> Resolver<'a> {
         if !is_forced && writer.has_receipt(&receipt).await? {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
-        let (is_replaced, attempt) = writer.write().await?;
+        let (is_replaced, attempt) =
+            writer.write(&Vec::from_iter(fix.values(config).map(|(column, _)| column))).await?;
         if matches!(self.mode, Mode::Unrecorded) && !writer.add_receipt(&receipt).await? && !is_forced {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
@@ -318,16 +338,37 @@ async fn fence(client: &Client, topic: &str) -> Result<TransactionalProducer, Le
     Err(LetterError::Cluster(format!("the new topic {} is not available yet; try again", names[0])))
 }
 
-fn corrected(config: &ConnectorConfig, record: &ConsumedRecord, fix: &Correction) -> Result<DeadLetter, LetterError> {
+/// The corrected letter, and the columns that it did not have.
+fn corrected<'a>(
+    config: &'a ConnectorConfig,
+    record: &ConsumedRecord,
+    fix: &'a Correction,
+) -> Result<(DeadLetter, Vec<&'a String>), LetterError> {
     let (mut letter, router) = (DeadLetter::read(record.value.as_deref().unwrap_or_default())?, &config.router);
     if fix.topic.is_some() {
         let column = &router.route_by;
         return Err(LetterError::Refused(format!("a row's topic comes from a column; use --column {column}=VALUE")));
     }
-    let named = [(&router.event_key, &fix.key), (&router.event_payload, &fix.payload)];
-    let named = named.into_iter().filter(|(_, value)| value.is_some());
-    for (column, value) in named.chain(fix.columns.iter().map(|(column, value)| (column, value))) {
+    let mut added = Vec::new();
+    for (column, value) in fix.values(config) {
+        if letter.row.as_mut().is_some_and(|row| row.insert(column.clone(), ().into()).is_none()) {
+            added.push(column);
+        }
         letter.mend(column, value.as_deref())?;
     }
-    Ok(letter)
+    Ok((letter, added))
+}
+
+/// The topic that a replay of a connector's letter would publish to, if it can be determined.
+pub async fn destination(config: &ConnectorConfig, record: &ConsumedRecord, fix: &Correction) -> Option<String> {
+    let ((mut letter, _), router) = (corrected(config, record, fix).ok()?, &config.router);
+    if fix.values(config).all(|(column, _)| *column != router.route_by) {
+        let stored = async { RowWriter::connect(config, &letter).await.ok()?.stored(&router.route_by).await }.await;
+        if let (Some(stored), Some(row)) = (stored, &mut letter.row) {
+            row.insert(router.route_by.clone(), stored.into());
+        }
+    }
+    let row = letter.row.or_else(|| serde_json::from_str(&letter.message?.content).ok())?;
+    let route = crate::router::TopicRoute::new(&router.topic_regex, &router.topic_replacement).ok()?;
+    Some(route.topic(row.get(&router.route_by)?.as_str()?).ok()?.to_string())
 }

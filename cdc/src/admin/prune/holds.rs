@@ -8,18 +8,20 @@ use pillion_trace_context::causes;
 use thiserror::Error;
 
 use super::id_set::IdSet;
-use super::{PruneError, PruneOptions, ROW, Rule, in_transaction};
+use super::{PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transaction};
 use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
-use crate::admin::letters::{LetterError, access, count_sent, each_open};
+use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
 use crate::admin::row_time;
 use crate::catalog::{Catalog, Member, OutboxTable};
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
-use crate::progress::SourceName;
-use crate::progress::mark::Mark;
-use crate::publish::KafkaCluster;
+use crate::preflight::creation_note;
+use crate::progress::gap::{Gap, SharedGap};
+use crate::progress::mark::{EarlierRows, Mark, SharedMark};
+use crate::progress::{SourceName, recreated_slot};
+use crate::publish::{KafkaCluster, PublishError};
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
 use crate::status::State;
@@ -48,6 +50,13 @@ const ATTACHMENTS: &str = "select created.attrelid, i.xmin::text::int8
     from pg_attribute created, pg_partition_ancestors(created.attrelid) a join pg_inherits i on i.inhrelid = a.relid
     where created.attrelid = any($1::oid[]) and created.attnum = -1 and age(i.xmin) >= 0
       and age(i.xmin) < age(created.xmin)";
+
+/// The number of updates in these tables. Statistics that were reset count as one.
+const UPDATES: &str = "select coalesce(sum(pg_stat_get_tuples_updated(oid)
+    + (pg_stat_get_tuples_inserted(oid) < reltuples / 2)::int), 0)::int8 from pg_class where oid = any($1::oid[])";
+
+/// An idle session reports its updates within ten seconds.
+const STATISTICS_DELAY: std::time::Duration = std::time::Duration::from_secs(11);
 
 /// A dead letter holds a row of this size completely, even if the names of its columns take the most room.
 const LETTER_ROW_BYTES: usize = 200 << 10;
@@ -112,7 +121,9 @@ impl<'a> Holds<'a> {
         // A table that joins from here on is left for the next run.
         self.require(&format!("tableoid = any({}::oid[])", literal(&self.leaves())));
         let has_joined = self.add_joined_rows(mark).await?;
-        if mark.covers_all && !has_joined {
+        if has_joined {
+            self.config.status.mark().note_joined();
+        } else if mark.covers_all {
             return Ok(());
         }
         let mut has_earlier = false;
@@ -120,12 +131,13 @@ impl<'a> Holds<'a> {
         if !mark.covers_all && self.control.next_transaction().await? - mark.since < 1 << 31 {
             let reason = format!(
                 "nothing shows that they were published: they precede the connector's start, a gap in its progress, a \
-                 run with on.error=skip, or the loss of a dead letter. {RELEASE}"
+                 run with on.error=skip, or the loss of a dead letter, or updates hide whether they do. {RELEASE}"
             );
-            self.add(&format!("not {}", precedes(mark.since)), reason).await?;
+            let may_go = self.follows(mark).await?;
+            self.add(&may_go, reason).await?;
             // An earlier transaction that is still open may add such rows.
             let oldest = Coverage::present(self.control).await?.horizon();
-            has_earlier = oldest < mark.since || self.has_row(|_| precedes(mark.since)).await?;
+            has_earlier = oldest < mark.since || self.has_row(&format!("not ({may_go})")).await?;
         }
         // A poller stops at a rewrite.
         if self.rule.is_polled {
@@ -138,9 +150,103 @@ impl<'a> Holds<'a> {
             let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
             self.add(&format!("xmin::text::int8 <> all({ids}::int8[])"), reason).await?;
         } else if !has_earlier {
-            self.config.status.mark().cover_all(mark.since);
+            self.config.status.mark().update(mark.since, |mark| mark.covers_all = true);
         }
         Ok(())
+    }
+
+    /// SQL: whether a row was written since the mark. If an earlier row may have been updated, the time decides too.
+    async fn follows(&self, mark: Mark) -> Result<String, PruneError> {
+        let (precedes, client) = (precedes(mark.since), self.control.client());
+        let count_updates = || async { client.query_one(UPDATES, &[&self.leaves()]).await?.try_get::<_, i64>(0) };
+        let mut updates = count_updates().await?;
+        let (found, mut has_columns) = (self.count_rows(&precedes).await?, true);
+        for table in &self.catalog.tables {
+            has_columns &= row_time::of_table(client, table.name(), &self.config.router).await??.column.is_some();
+        }
+        let mut is_redated = false;
+        if let Some(first) = mark.earlier.filter(|first| (found.count + 1..i64::MAX).contains(&first.count)) {
+            let kept = self.count_rows(&format!("({precedes} or not {})", written_after(first.until_ms))).await?.count;
+            // The missing rows were deleted, or an update gave them a later time.
+            if kept < first.count {
+                if first.updates == updates {
+                    tokio::time::sleep(STATISTICS_DELAY).await;
+                    updates = count_updates().await?;
+                }
+                is_redated = first.updates != updates;
+            }
+        }
+        let first = match mark.earlier {
+            Some(first) if has_columns && first.count >= found.count && !is_redated => first,
+            // An update also changes a row's commit time.
+            Some(first) if first.updates == updates && [found.count, i64::MAX].contains(&first.count) => first,
+            None if updates == 0 => found,
+            // Any of the present rows may be an earlier one.
+            _ => EarlierRows { count: i64::MAX, updates, ..self.count_rows("true").await? },
+        };
+        self.config.status.mark().update(mark.since, |mark| mark.earlier = Some(first));
+        let is_later = if found.count < first.count { written_after(first.until_ms) } else { "true".to_owned() };
+        Ok(format!("not {precedes} and {is_later}"))
+    }
+
+    /// Keeps the rows that a connector's progress shows may be unpublished: those before a gap and, if it
+    /// `checks_letters`, those whose letters may be gone.
+    pub(super) async fn add_recorded_losses(
+        &mut self,
+        client: &Client,
+        config: &ConnectorConfig,
+        checks_letters: bool,
+    ) -> Result<(), HoldError> {
+        let source = identity::source_name(self.control, config).await?.map_err(LetterError::Cluster)?;
+        let (topic, mark) = (&config.dead_letter_topic, SharedMark::default());
+        if config.delivery == Delivery::ExactlyOnce {
+            let stored = KafkaCluster::new(config).read_stored(client, &source).await;
+            let stored = stored.map_err(|error| {
+                let (cause, progress) = (causes::text(&error), config.kafka.progress_topic(&source));
+                LetterError::Cluster(match error {
+                    PublishError::Refused(_) => format!("{cause}. With ACLs, the user needs Read on {progress}"),
+                    _ => cause,
+                })
+            })?;
+            let headers = stored.map(|it| it.headers).unwrap_or_default();
+            self.add_gap(Gap::of(&headers)).await?;
+            mark.resume(&headers);
+        }
+        let (sent, source) = (mark.get().and_then(|mark| mark.letters), source.transactional_id());
+        let has_lost = match sent {
+            _ if !checks_letters => return Ok(()),
+            Some(sent) => count_sent(client, config, &source, sent.first..=sent.last).await? < sent.count,
+            None if mark.get().is_some() || !has_topic(client, config).await? => false,
+            None => extent_of(client, topic).await?.truncated().count() > 0,
+        };
+        let until_ms = match sent.and_then(|sent| sent.lost_ms) {
+            _ if has_lost => removed_before_ms(client, config).await?.or(sent.map(|sent| sent.last_ms)),
+            None => return Ok(()),
+            settled => settled,
+        };
+        let reason = format!(
+            "their dead letters may have expired. Give {topic} retention.ms=-1, or delete it if it is empty. {RELEASE} with --force. The next letter may make that necessary once more"
+        );
+        Ok(self.add(&until_ms.map_or("false".to_owned(), written_after), reason).await?)
+    }
+
+    /// Keeps the rows before the gap of an at-least-once connector, which the database records.
+    pub(super) async fn add_recreated_slot(&mut self, slot: &str) -> Result<(), PruneError> {
+        let gap = SharedGap::default();
+        recreated_slot::load(self.control.client(), &gap, slot, &creation_note(slot)).await?;
+        self.add_gap(gap.get()).await
+    }
+
+    /// A row's time precedes its commit by any amount, so only the end of a gap bounds its rows.
+    async fn add_gap(&mut self, gap: Option<Gap>) -> Result<(), PruneError> {
+        let Some(Gap { id, time_ms, causes, skipped_ms }) = gap else { return Ok(()) };
+        // Only the first gap always has a time.
+        let is_bounded = causes.len() <= skipped_ms.len().max(1);
+        let end_ms = skipped_ms.iter().map(|period| period.end).fold(time_ms, i64::max);
+        let reason = format!(
+            "they may be in a gap. Run `pillion outbox audit --since all --repair`, then `pillion dismiss {id}`"
+        );
+        self.add(&format!("{is_bounded} and {}", written_after(end_ms)), reason).await
     }
 
     /// Keeps the rows that a table had when it joined the publication or the outbox. Returns whether any table has joined
@@ -316,22 +422,41 @@ impl<'a> Holds<'a> {
 
     async fn keeps_old_rows(&self, may_go: &str) -> Result<bool, PruneError> {
         let (cutoff, covered) = (literal(&self.rule.cutoff), self.rule.coverage.condition());
-        self.has_row(|time| format!("{time} < {cutoff}::timestamptz and {covered} and not ({may_go})")).await
+        self.has_row(&format!("{ROW_TIME} < {cutoff}::timestamptz and {covered} and not ({may_go})")).await
     }
 
-    /// Whether any row meets the SQL condition, which is given the expression for a row's time.
-    async fn has_row(&self, condition: impl Fn(&str) -> String) -> Result<bool, PruneError> {
-        let client = self.control.client();
+    async fn has_row(&self, condition: &str) -> Result<bool, PruneError> {
+        Ok(!self.select("", &format!("{condition} limit 1")).await?.is_empty())
+    }
+
+    /// A time without a zone may seem to be in the future, but not by a day.
+    async fn count_rows(&self, condition: &str) -> Result<EarlierRows, PruneError> {
+        let latest = format!("max({ROW_TIME}) filter (where {ROW_TIME} between 'epoch' and now() + interval '1 day')");
+        let mut all = EarlierRows::default();
+        for row in
+            self.select(&format!("count(*), coalesce(extract(epoch from {latest}) * 1000, 0)::int8"), condition).await?
+        {
+            all.count += row.try_get::<_, i64>(0)?;
+            all.until_ms = all.until_ms.max(row.try_get(1)?);
+        }
+        Ok(all)
+    }
+
+    /// Queries each table.
+    async fn select(&self, columns: &str, condition: &str) -> Result<Vec<tokio_postgres::Row>, PruneError> {
+        let (client, mut rows) = (self.control.client(), Vec::new());
         for table in &self.catalog.tables {
             let time = row_time::of_table(client, table.name(), &self.config.router).await??.expression;
-            let query =
-                format!("select exists (select from {} {ROW} where {})", table.name().quoted(), condition(&time));
-            if in_transaction(client, client.query_one(&query, &[])).await?.try_get(0)? {
-                return Ok(true);
-            }
+            let query = format!("select {columns} from {} {ROW} where {condition}", table.name().quoted());
+            rows.extend(in_transaction(client, client.query(&query.replace(ROW_TIME, &time), &[])).await?);
         }
-        Ok(false)
+        Ok(rows)
     }
+}
+
+/// SQL: whether a row's time is after this millisecond. Never NULL.
+fn written_after(time_ms: i64) -> String {
+    format!("({ROW_TIME} >= to_timestamp(({time_ms} + 1) / 1000.0)) is true")
 }
 
 /// The latest transaction up to `next` that has this 32-bit id.

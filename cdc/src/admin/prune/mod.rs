@@ -22,15 +22,15 @@ use super::coverage::{self, Coverage, PruneError};
 use super::row_time;
 use crate::catalog::{Catalog, Member, OutboxTable};
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::PRUNE;
 use crate::postgres::{Client, Control, TableName};
 use crate::preflight::{self, Check};
 use crate::setup::partitions;
 
-/// Begins each of prune's transactions. The settings are local, so none stays behind in a pooler's connection.
-const BEGIN: &str = "begin; set local timezone = 'UTC'; set local datestyle = 'ISO'; set local lock_timeout = '2s'";
-
 /// The alias of the table in every query that has a [`Rule`]'s conditions.
 const ROW: &str = "pillion_row";
+/// Stands for the time of a row in those conditions. No name or constant contains it.
+const ROW_TIME: &str = "\0";
 
 /// What is removed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +89,7 @@ async fn in_transaction<T, E: From<tokio_postgres::Error>>(
     client: &Client,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    client.batch_execute(BEGIN).await?;
+    client.batch_execute(&format!("begin; {PRUNE}")).await?;
     let outcome = work.await;
     let ended = client.batch_execute(if outcome.is_ok() { "commit" } else { "rollback" }).await;
     outcome.and_then(|value| Ok(ended.map(|()| value)?))

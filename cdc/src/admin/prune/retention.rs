@@ -74,9 +74,9 @@ pub async fn prune_expired(
     Ok(PruneReport { tables: prune_tables(&control, config, &rule, &options).await.map_err(text)?, notes })
 }
 
-/// Prunes at an operator's request. The command needs only the database, so if a cluster cannot be read, it continues
-/// with a note, and keeps the rows that a letter could not replace. `others` are the configuration's other connectors of
-/// this database.
+/// Prunes at an operator's request. `others` are the configuration's other connectors of this database. If a cluster
+/// cannot be read, it fails if the user has named one and does not force it. Otherwise it continues with a note, and keeps
+/// the rows that a letter could not replace.
 ///
 /// # Errors
 /// The cause and its fix.
@@ -84,36 +84,40 @@ pub async fn prune_on_request(
     config: &ConnectorConfig,
     others: &[&ConnectorConfig],
     options: &PruneOptions,
+    has_cluster: bool,
+    is_forced: bool,
 ) -> Result<PruneReport, String> {
     let (control, mut rule) = prepare(config, options).await.map_err(text)?;
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
     let mut notes = Vec::new();
-    let has_own_letters = |it: &&ConnectorConfig| {
-        (&it.bootstrap_servers, &it.dead_letter_topic) != (&config.bootstrap_servers, &config.dead_letter_topic)
-    };
-    for reader in [config].into_iter().chain(others.iter().copied().filter(has_own_letters)) {
-        let is_own = std::ptr::eq(reader, config);
-        let unchecked = match letters::connect(reader).await {
-            Ok(client) => {
-                if is_own && let Some(cause) = cluster_error(holds.add_pollers(&client, &[&config.slot]).await)? {
-                    notes.push(format!("rows are deleted without a check for polling connectors: {cause}"));
-                }
-                let added = add_visible_letters(&mut holds, &client, reader).await;
-                client.shutdown().await;
-                cluster_error(added)?.map(|cause| ("", cause))
-            }
-            Err(error) => Some((if is_own { " and polling connectors" } else { "" }, text(error))),
+    for reader in [config].into_iter().chain(others.iter().copied()) {
+        holds.add_recreated_slot(&reader.slot).await.map_err(text)?;
+        let checked = async {
+            let client = letters::connect(reader).await?;
+            let pollers =
+                if std::ptr::eq(reader, config) { holds.add_pollers(&client, &[&config.slot]).await } else { Ok(()) };
+            let letters = add_visible_letters(&mut holds, &client, reader).await;
+            let losses = holds.add_recorded_losses(&client, reader, letters.is_ok() && !is_forced).await;
+            client.shutdown().await;
+            Ok([pollers, letters, losses].into_iter().filter_map(Result::err).collect())
         };
-        if let Some((pollers, cause)) = unchecked {
-            let topic = &reader.dead_letter_topic;
-            notes.push(format!(
-                "rows that fit in a letter are deleted without a check for open dead letters{pollers}: {cause}"
-            ));
-            holds.add_large_rows(reader, &format!("{topic} cannot be read")).await.map_err(text)?;
+        for error in checked.await.unwrap_or_else(|error| vec![HoldError::Cluster(error)]) {
+            let HoldError::Cluster(cause) = error else { return Err(text(error)) };
+            let unchecked =
+                format!("without a check for open dead letters, gaps and polling connectors: {}", text(cause));
+            if has_cluster && !is_forced {
+                return Err(format!("nothing is deleted {unchecked}. Fix that, or pass --force"));
+            }
+            notes.push(format!("rows that fit in a letter are deleted {unchecked}"));
+            holds
+                .add_large_rows(reader, &format!("{} cannot be read", reader.dead_letter_topic))
+                .await
+                .map_err(text)?;
         }
     }
     notes.extend(holds.into_notes());
+    notes.dedup();
     Ok(PruneReport { tables: prune_tables(&control, config, &rule, options).await.map_err(text)?, notes })
 }
 
@@ -127,17 +131,11 @@ async fn add_visible_letters(
     let topics = client.admin().list_topics().await.map_err(LetterError::from)?;
     let is_own = |topic: &str| topic == config.dead_letter_topic || system_id_of(topic, &config.slot).is_some();
     if config.delivery == Delivery::ExactlyOnce && !topics.iter().any(|topic| is_own(&topic.name)) {
-        holds.add_large_rows(config, "the cluster shows no topic of this connector. Check bootstrap.servers").await?;
+        let cause = "the cluster shows no topic of this connector. Check bootstrap.servers and delivery. With ACLs, the \
+                     user needs Read on the progress topic";
+        return Err(LetterError::Cluster(cause.to_owned()).into());
     }
     Ok(())
-}
-
-/// Returns an error of the cluster as text, and fails at any other.
-fn cluster_error(outcome: Result<(), HoldError>) -> Result<Option<String>, String> {
-    match outcome {
-        Err(HoldError::Cluster(error)) => Ok(Some(text(error))),
-        outcome => outcome.map(|()| None).map_err(text),
-    }
 }
 
 /// This connector, and then those of the `others` that read one of its tables.

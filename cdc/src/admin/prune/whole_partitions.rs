@@ -2,9 +2,10 @@
 
 use tokio_postgres::error::SqlState;
 
-use super::{PruneError, PruneOptions, Pruned, ROW, Rule};
+use super::{PruneError, PruneOptions, Pruned, ROW, ROW_TIME, Rule};
 use crate::admin::row_time::RowTime;
 use crate::catalog::OutboxTable;
+use crate::postgres::profile::DROP_PARTITION;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, TableName};
 use crate::setup::partitions::Interval;
@@ -70,7 +71,7 @@ pub(super) async fn leaves(
             is_old: row.try_get(1)?,
             is_new: row.try_get(2)?,
             is_owned: row.try_get(3)?,
-            is_published: rule.is_published(table, member),
+            is_published: rule.is_published(table, member).replace(ROW_TIME, &time.expression),
             is_filtered: member.row_filter() != "true",
             rows: match member.is_readable {
                 true => format!("only {} {ROW} where true", member.name.quoted()),
@@ -117,9 +118,7 @@ pub(super) async fn drop_one(
     }
     // SHARE keeps writers out of this partition alone while it is looked through. Half a second is less than
     // deadlock_timeout: in doubt we give way.
-    let locked = format!(
-        "begin; set local lock_timeout = '500ms'; set local row_security = off; lock table {name} in share mode"
-    );
+    let locked = format!("begin; {DROP_PARTITION} lock table {name} in share mode");
     let is_dropped = async {
         client.batch_execute(&locked).await?;
         if client.query_one(&unpublished, &[]).await?.try_get(0)? {

@@ -24,6 +24,7 @@ use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, TableName};
+use crate::preflight::schemas::with_schemas;
 use crate::progress::SourceName;
 use crate::publish::{Asked, Cluster, KafkaCluster, PublishError, Publisher};
 use crate::router::{OutboxEvent, Router, TableLayout};
@@ -83,6 +84,33 @@ pub async fn plan(config: &ConnectorConfig, from: &RepublishFrom) -> Result<Plan
     Ok(Plan { tables, holder: reader(client, config).await? })
 }
 
+/// Whether a row that is older than `age` would be published to a topic that `is_selected`.
+///
+/// # Errors
+/// As [`plan`].
+pub async fn republishes_older(
+    config: &ConnectorConfig,
+    from: &RepublishFrom,
+    age: std::time::Duration,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<bool, RepublishError> {
+    let router = config.new_router()?;
+    let (control, tables) = begin(config, from).await?;
+    let client = control.client();
+    for table in &tables {
+        let layout = with_schemas(client, config, &table.relation, router.layout(&table.relation)?).await?;
+        let Selection { rows, time, .. } = selection::selection(client, (table, &tables), config, from).await?;
+        let is_old = format!("{time} < now() - interval '{} seconds'", age.as_secs());
+        let mut rows = table.rows(client, &format!("select {} from {rows} and {is_old}", table.columns(&[]))).await?;
+        while let Some(row) = rows.next().await? {
+            if router.route(&layout, &row, 0).is_ok_and(|event| is_selected(&event.topic)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
 /// Publishes it to the cluster at `bootstrap_servers`. Needs what [`plan`] needs.
 ///
 /// # Errors
@@ -102,7 +130,7 @@ pub async fn republish_with<C: Cluster>(
     from: &RepublishFrom,
     cluster: &C,
 ) -> Result<Republished, RepublishError> {
-    let router = Router::new(config.router.clone())?.with_row_bytes_max(config.row_bytes_max);
+    let router = config.new_router()?;
     // On a connection of its own: a query that the role may not run would abort the transaction.
     let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
     let (control, tables) = begin(config, from).await?;
@@ -138,7 +166,7 @@ pub async fn republish_with<C: Cluster>(
 /// [`RepublishError`], also if the row has an open dead letter, whose replay would publish it a second time.
 pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool) -> Result<String, RepublishError> {
     let failed = |source: Box<dyn std::error::Error + Send + Sync>| RepublishError::Row { id: id.to_owned(), source };
-    let router = Router::new(config.router.clone())?.with_row_bytes_max(config.row_bytes_max);
+    let router = config.new_router()?;
     let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
     let (own, mut open) = (letters_source(config).await?, None);
     let cluster = letters::connect(config).await.map_err(|error| failed(error.into()))?;
@@ -163,7 +191,8 @@ pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool)
     let row = row.ok_or_else(|| failed("the publication's row filter excludes it".into()))?;
     // With its original time, an old event might be deleted by retention at once.
     let now_ms = jiff::Timestamp::now().as_millisecond();
-    let event = router.route(&router.layout(&table.relation)?, &row, now_ms).map_err(|error| failed(error.into()))?;
+    let layout = with_schemas(control.client(), config, &table.relation, router.layout(&table.relation)?).await?;
+    let event = router.route(&layout, &row, now_ms).map_err(|error| failed(error.into()))?;
     let topic = event.topic.to_string();
     if !is_dry_run {
         let cluster = KafkaCluster::new(&ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config.clone() });
@@ -201,7 +230,7 @@ async fn publish_table<P: Publisher>(
     (config, from, router): (&ConnectorConfig, &RepublishFrom, &Router),
     sender: &mut Sender<P>,
 ) -> Result<(), RepublishError> {
-    let layout = router.layout(&table.relation)?;
+    let layout = with_schemas(client, config, &table.relation, router.layout(&table.relation)?).await?;
     let Selection { rows, order, time, .. } = selection::selection(client, (table, tables), config, from).await?;
     let columns = table.columns(&[&format!("(extract(epoch from {time}) * 1000)::int8")]);
     let mut rows = table.rows(client, &format!("select {columns} from {rows} order by {order}")).await?;

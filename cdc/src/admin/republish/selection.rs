@@ -53,11 +53,11 @@ fn wal_error(lsn: Lsn, error: tokio_postgres::Error) -> RepublishError {
             || *state == SqlState::INSUFFICIENT_PRIVILEGE
             || *state == SqlState::INTERNAL_ERROR
     };
-    match error.as_db_error() {
-        Some(answer) if is_unreadable(answer.code()) => {
-            RepublishError::NoWal { lsn, reason: answer.message().to_owned() }
+    match ControlError::from(error) {
+        error if error.sql_state().is_some_and(is_unreadable) => {
+            RepublishError::NoWal { lsn, reason: error.safe_message() }
         }
-        _ => RepublishError::Control(ControlError::Query(error)),
+        error => RepublishError::Control(error),
     }
 }
 

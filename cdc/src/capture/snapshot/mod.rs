@@ -35,7 +35,7 @@ mod tests;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,9 +47,9 @@ use first::{First, Plan, Unread};
 use options::Mode;
 pub(crate) use options::{SETTINGS, SnapshotOptions};
 pub(crate) use request::{REQUEST_PREFIX, Request};
-pub(crate) use stale::{Cause, Hold, NO_KEY, Stage, Stale};
+pub(crate) use stale::{Cause, Hold, NO_KEY, Stage, Stale, Work};
 pub use stale::{StaleState, Staleness};
-pub(crate) use state::{Key, KeyOrder, State};
+pub(crate) use state::{Key, KeyOrder, Notes, State};
 use state::{Position, Scan};
 use window::Window;
 pub(crate) use window::{Visibility, column_indexes, row_bytes, stored_key};
@@ -79,6 +79,22 @@ pub(crate) struct Read {
     pub(crate) marks_start: bool,
     /// A larger table is not read.
     pub(crate) table_bytes_max: Option<u64>,
+    /// Whether the table is read only if its records fit on the brokers' disks.
+    pub(crate) needs_room: bool,
+}
+
+impl Read {
+    /// The first chunk of a scan that publishes nothing.
+    pub(crate) fn first(table: Arc<CapturedTable>, wait: Wait) -> Read {
+        let (order, upper, table_bytes_max, lower) = (None, None, None, Bound::Unbounded);
+        Read { id: 0, table, order, lower, upper, wait, marks_start: false, table_bytes_max, needs_room: false }
+    }
+
+    /// The chunk after `rows`, if there is one.
+    pub(crate) fn after(self, rows: Rows) -> Option<Read> {
+        let lower = Bound::Excluded(rows.cursor?);
+        Some(Read { order: Some(rows.order), lower, upper: rows.end, wait: Wait::Nothing, ..self })
+    }
 }
 
 /// What a read waits for before it takes its MVCC snapshot.
@@ -131,6 +147,8 @@ pub(crate) struct Chunk {
     pub(crate) lsn: Lsn,
     /// Whether it is too large to read another while it is published.
     pub(crate) is_large: bool,
+    /// Whether nobody has asked for these rows, so that none of them may stop the connector.
+    pub(crate) is_unasked: bool,
 }
 
 /// An event for the log and the status.
@@ -154,6 +172,10 @@ pub(crate) struct Snapshotter {
     tables: BTreeMap<u32, Arc<CapturedTable>>,
     active: Option<Active>,
     retries: BTreeMap<u32, Retry>,
+    /// The tables that wait for further migrations, from the first one until their scan may start.
+    settling: BTreeMap<u32, Range<Duration>>,
+    /// `None` while the session starts. The migrations that it finds then are over.
+    now: Option<Duration>,
     last_id: u64,
     notices: Vec<(TableName, Notice)>,
 }
@@ -202,8 +224,9 @@ pub(crate) fn scan_index(table: &CapturedTable) -> Option<&UniqueIndex> {
 impl Snapshotter {
     /// `is_taken_over`: another connector has published the existing rows of the first list of tables.
     pub(crate) fn new(options: &SnapshotOptions, state: State, is_taken_over: bool) -> Self {
-        let ((tables, active, retries, notices), is_taken_over) = (Default::default(), Some(is_taken_over));
-        Snapshotter { options: options.clone(), is_taken_over, state, tables, active, retries, last_id: 0, notices }
+        let (tables, active, retries, settling, now, notices) = Default::default();
+        let (options, is_taken_over) = (options.clone(), Some(is_taken_over));
+        Snapshotter { options, is_taken_over, state, tables, active, retries, settling, now, last_id: 0, notices }
     }
 
     pub(crate) fn state(&self) -> &State {
@@ -271,7 +294,7 @@ impl Snapshotter {
     /// Applies options that were edited since the state was stored.
     fn resume(&mut self, oid: u32) {
         match self.state.stale().get(&oid).copied() {
-            Some(Stale(cause, Stage::Held(Hold::Mode | Hold::Size))) if self.resyncs() => self.resync(oid, cause),
+            Some(Stale(cause, Stage::Held(Hold::Mode | Hold::Size))) if self.resyncs(cause) => self.resync(oid, cause),
             Some(stale) if !stale.is_held() => {}
             _ => {
                 if let Some(job) = self.state.job(oid).filter(|job| !self.options.reads_tables() && job.is_automatic())
@@ -403,7 +426,9 @@ impl Snapshotter {
         let marks_start = active.start.is_none() && (job.position.is_none() || job.since.is_none());
         active.start = active.start.or(marks_start.then_some(id));
         let table_bytes_max = self.table_bytes_max(table.details.oid).filter(|_| order.is_none());
-        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait, marks_start, table_bytes_max })
+        let oid = table.details.oid;
+        let needs_room = order.is_none() && self.is_unasked(oid) && self.state.notes(oid).work != Some(Work::Deletes);
+        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait, marks_start, table_bytes_max, needs_room })
     }
 
     /// When [`next_read`](Self::next_read) will retry a table that failed.
@@ -418,6 +443,7 @@ impl Snapshotter {
         self.state
             .pending()
             .filter(move |oid| (may_start || is_started(oid)) && self.has_key(*oid))
+            .filter(|oid| !self.is_swept(*oid) && !self.settling.contains_key(oid))
             .map(|oid| self.retries.get(&oid).map_or((oid, 0, Duration::ZERO), |retry| (oid, retry.failures, retry.at)))
     }
 
@@ -449,7 +475,7 @@ impl Snapshotter {
             Failure::TooLarge => {
                 self.retries.remove(&oid);
                 self.state.finish_scan(oid);
-                self.notify(oid, Notice::Stopped("the table is larger than resync.max.bytes"));
+                self.notify(oid, Notice::Stopped("the table is too large to be resynchronized without a request"));
                 self.end_resync(oid, Some(Hold::Size));
                 return self.announce(oid);
             }
@@ -536,6 +562,11 @@ impl Snapshotter {
         active.held.front().filter(|(step, _)| step.id == id)?;
         let (Step { table, is_reread, .. }, mut read) = active.held.pop_front()?;
         let (oid, job) = (active.oid, self.state.job(active.oid)?);
+        let is_running = self.state.stale().get(&oid).is_some_and(|stale| stale.1 == Stage::Rows);
+        if is_running && self.state.notes(oid).work == Some(Work::Deletes) {
+            (self.active, self.state.job_mut(oid).is_swept) = (None, true);
+            return None;
+        }
         let moved = job.position.as_ref().and_then(|position| position.moved.front()).filter(|_| is_reread);
         let next = Position { cursor: read.cursor.clone(), end: read.end.clone(), ..Position::default() };
         let unread = |position| Unread::new(&table.columns, &read.order.columns, position, true);
@@ -572,6 +603,7 @@ impl Snapshotter {
         position.rows += read.rows.len() as u64;
         let (rows, is_over) = (position.rows, position.cursor.is_none() && position.moved.is_empty());
         let is_complete = is_over && !position.must_repeat;
+        let (is_unasked, is_large) = (self.is_unasked(oid), read.bytes >= CHUNK_BYTES_MAX);
         self.retries.remove(&oid);
         self.notify(oid, Notice::Published { rows, rows_estimated: read.rows_estimated, is_first, is_complete });
         if is_complete {
@@ -579,7 +611,7 @@ impl Snapshotter {
             self.state.finish_scan(oid);
             self.announce(oid);
             match self.state.stale().get(&oid).copied().filter(|_| is_automatic) {
-                Some(Stale(cause, Stage::Rows)) => self.set_stale(oid, Some(Stale(cause, Stage::Deletes(since)))),
+                Some(Stale(cause, Stage::Rows)) => self.rows_published(oid, cause, since),
                 Some(Stale(_, Stage::SomeRows)) => self.end_resync(oid, Some(Hold::Skipped)),
                 _ => {}
             }
@@ -588,7 +620,6 @@ impl Snapshotter {
             self.state.job_mut(oid).restart();
             self.notify(oid, Notice::Restarted("too many rows with TOASTed values changed their keys"));
         }
-        let is_large = read.bytes >= CHUNK_BYTES_MAX;
-        Some(Chunk { table, rows: read.rows, lsn: Lsn::new(since), is_large })
+        Some(Chunk { table, rows: read.rows, lsn: Lsn::new(since), is_large, is_unasked })
     }
 }

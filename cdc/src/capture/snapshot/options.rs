@@ -33,6 +33,8 @@ pub(crate) struct SnapshotOptions {
     pub(crate) chunk_rows_max: Option<usize>,
     pub(super) resync: ResyncMode,
     pub(super) resync_bytes_max: u64,
+    /// Whether the user has listed `t` in `skipped.operations`.
+    pub(crate) keeps_removed_rows: bool,
 }
 
 type Row = Setting<SnapshotOptions, OptionError>;
@@ -44,7 +46,7 @@ pub(crate) static SETTINGS: Table<SnapshotOptions, OptionError> = Table::new(|| 
     Row::new("incremental.snapshot.chunk.size", rows(), "", field!(chunk_rows_max),
         "the maximum number of rows that a snapshot reads at a time; chunks are also limited in bytes"),
     Row::new("resync.mode", resync_mode(), "auto", field!(resync),
-        "whether a table whose records may differ from its rows is published again; auto only reports it with snapshot.mode=no_data, above resync.max.bytes, and if a release without this setting started the connector"),
+        "whether a table whose records may differ from its rows is published again; auto only reports it with snapshot.mode=no_data, above resync.max.bytes, and if the connector began without tracking schema changes"),
     Row::new("resync.max.bytes", number(0..=i128::from(i64::MAX)).kind(Kind::Long), "1073741824", field!(resync_bytes_max),
         "the size of the largest table that resync.mode=auto resynchronizes"),
 ]);

@@ -1,10 +1,16 @@
 //! Decides whether a stale table is resynchronized or reported, and moves it through the stages.
 
+use std::time::Duration;
+
 use super::first::First;
 use super::options::{Mode, ResyncMode};
-use super::{Cause, Hold, Notice, Snapshotter, Stage, Stale};
+use super::{Cause, Hold, Notice, Snapshotter, Stage, Stale, Work};
 use crate::capture::{Fingerprint, hash};
 use crate::postgres::{Lsn, TableName};
+
+/// The wait for a table's next migration, which exceeds the interval of the catalog checks, and the limit for a burst.
+const SETTLE_DELAY: Duration = Duration::from_secs(8);
+const SETTLE_DELAY_MAX: Duration = Duration::from_secs(300);
 
 impl Snapshotter {
     /// The records of the table `oid` can no longer be trusted to equal its rows.
@@ -13,6 +19,12 @@ impl Snapshotter {
             return;
         }
         let is_running = self.state.stale().get(&oid).is_some_and(|stale| !stale.is_held());
+        let is_repair = cause == Cause::Topic
+            && self
+                .state
+                .stale()
+                .get(&oid)
+                .is_some_and(|stale| stale.0 == Cause::Key || stale.1 == Stage::Held(Hold::Encoding));
         let needs_rows = cause == Cause::Gap && self.options.reads_tables();
         if self.state.job(oid).and_then(|job| job.first.as_ref()).is_some_and(|first| !first.has_published) {
             // Only the rows that were read, and the changes that are still to come, are out of date.
@@ -21,17 +33,24 @@ impl Snapshotter {
                 let job = self.state.job_mut(oid);
                 (job.since, job.first) = (None, Some(First::default()));
             }
+            // Some of those changes are published with their old key.
+            if cause == Cause::Key && self.resyncs(cause) {
+                self.resync(oid, cause);
+            }
         } else if self.options.mode == Mode::InitialOnly && !is_running {
             if needs_rows {
                 self.scan_again(oid);
             }
-        } else if is_running || self.resyncs() {
+        } else if is_running || is_repair || self.resyncs(cause) {
             self.resync(oid, cause);
         } else {
+            self.add_work(oid, cause.work());
             if needs_rows {
                 self.scan_again(oid);
             }
-            self.set_stale(oid, Some(Stale(cause, Stage::Held(Hold::Mode))));
+            if self.state.stale().get(&oid).is_none_or(|held| held.0.rank() <= cause.rank()) {
+                self.set_stale(oid, Some(Stale(cause, Stage::Held(Hold::Mode))));
+            }
         }
     }
 
@@ -52,34 +71,94 @@ impl Snapshotter {
         self.mark_stale(relation, Cause::Gap);
     }
 
-    /// Whether stale tables are resynchronized without a request.
-    pub(super) fn resyncs(&self) -> bool {
+    /// The values of the table's key are written in another form from now on.
+    pub(crate) fn mark_rekeyed(&mut self, oid: u32) {
+        self.mark_stale(oid, Cause::Key);
+        if self.state.stale().contains_key(&oid) {
+            self.state.note(oid, |notes| notes.rekeyed_at = Some(u64::MAX));
+        }
+    }
+
+    /// Whether a table is resynchronized for this cause without a request.
+    pub(super) fn resyncs(&self, cause: Cause) -> bool {
         match self.options.resync {
-            ResyncMode::Auto => self.state.resyncs && self.options.reads_tables(),
+            // A new owner of the publication looks like options that were changed and restored.
+            ResyncMode::Auto => self.state.resyncs && self.options.reads_tables() && cause != Cause::Publication,
             mode => mode == ResyncMode::Always,
         }
     }
 
     pub(super) fn resync(&mut self, oid: u32, cause: Cause) {
-        // Some causes are exempt from the size limit, so another one must not replace them.
         let running = self.state.stale().get(&oid).filter(|stale| !stale.is_held()).map(|stale| stale.0);
         let is_first = self.state.job(oid).is_some_and(|job| job.is_automatic()) && running.is_none();
+        // The new scan replaces the requested ones.
+        if self.state.job(oid).is_some_and(|job| job.scans.iter().any(|scan| scan.is_requested))
+            && cause.work() == Work::Deletes
+            || is_first
+        {
+            self.add_work(oid, Work::Both);
+        } else {
+            self.add_work(oid, cause.work());
+        }
         let cause = match running {
-            Some(kept @ (Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished)) => kept,
+            Some(kept) if kept.is_urgent() && cause != Cause::Request => kept,
             _ if is_first && !matches!(cause, Cause::Gap | Cause::Request) => Cause::Unfinished,
             _ => cause,
         };
+        if cause.is_urgent() {
+            self.settling.remove(&oid);
+        } else if let Some(now) = self.now
+            && self.state.notes(oid).work != Some(Work::Deletes)
+        {
+            let burst = self.settling.entry(oid).or_insert(now..now);
+            burst.end = (now + SETTLE_DELAY).min(burst.start + SETTLE_DELAY_MAX);
+        }
         self.scan_again(oid);
         self.retries.remove(&oid);
         self.set_stale(oid, Some(Stale(cause, Stage::Rows)));
     }
 
-    /// The size above which a table is only reported. Rows that its topic lacks altogether are always published.
+    fn add_work(&mut self, oid: u32, work: Work) {
+        let work = match (self.state.notes(oid).work, work) {
+            (left, _) if left == Some(work) || !self.state.stale().contains_key(&oid) => work,
+            (Some(Work::Rows | Work::Checked), Work::Rows | Work::Checked) => Work::Checked,
+            _ => Work::Both,
+        };
+        self.state.note(oid, |notes| notes.work = Some(work));
+    }
+
+    pub(crate) fn mark_refilled(&mut self, oid: u32) {
+        self.state.note(oid, |notes| notes.was_refilled = true);
+    }
+
+    /// The scan that started at `since` has published every row.
+    pub(super) fn rows_published(&mut self, oid: u32, cause: Cause, since: u64) {
+        self.state.note(oid, |notes| {
+            notes.rekeyed_at = notes.rekeyed_at.map(|lsn| lsn.min(since));
+            if notes.work.is_none_or(|work| work == Work::Both) {
+                notes.work = Some(Work::Deletes);
+            }
+        });
+        self.set_stale(oid, Some(Stale(cause, Stage::Deletes(since))));
+    }
+
+    /// Whether the table's scan is neither a first snapshot nor requested.
+    pub(super) fn is_unasked(&self, oid: u32) -> bool {
+        self.state.job(oid).is_some_and(|job| job.is_automatic())
+            && self.state.stale().get(&oid).is_some_and(|stale| !matches!(stale.0, Cause::Request | Cause::Unfinished))
+    }
+
+    /// The size above which a table is only reported.
     pub(super) fn table_bytes_max(&self, oid: u32) -> Option<u64> {
         let Stale(cause, stage) = *self.state.stale().get(&oid)?;
-        let is_limited =
-            stage == Stage::Rows && !matches!(cause, Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished);
+        let is_limited = stage == Stage::Rows && !cause.is_urgent();
         (is_limited && self.options.resync == ResyncMode::Auto).then_some(self.options.resync_bytes_max)
+    }
+
+    /// The reason for which the options allow no deletes.
+    pub(crate) fn deletes_hold(&self, is_requested: bool) -> Option<Hold> {
+        let is_reported = self.options.resync == ResyncMode::Report && !is_requested;
+        self.options.keeps_removed_rows.then_some(Hold::Skipped).or(is_reported.then_some(Hold::Mode))
     }
 
     pub(super) fn is_reported(&self, oid: u32) -> bool {
@@ -95,22 +174,37 @@ impl Snapshotter {
     /// `on.error` has handled a row of the table. The row exists although it has no new record.
     pub(crate) fn row_skipped(&mut self, oid: u32) {
         match self.state.stale().get(&oid).copied() {
-            Some(Stale(cause, Stage::Rows)) => self.set_stale(oid, Some(Stale(cause, Stage::SomeRows))),
-            Some(Stale(_, Stage::Deletes(_))) => self.end_resync(oid, Some(Hold::Skipped)),
-            _ => {}
+            Some(Stale(cause, Stage::Rows)) if !self.is_swept(oid) => {
+                self.set_stale(oid, Some(Stale(cause, Stage::SomeRows)))
+            }
+            Some(Stale(_, Stage::Rows | Stage::Deletes(_))) => self.end_resync(oid, Some(Hold::Skipped)),
+            _ => return,
         }
+        self.add_work(oid, Work::Rows);
     }
 
-    /// The tables whose deletes are due, each with the LSN before which a record is out of date.
+    /// Whether the table's rows are not published again, so that its sweep has to read their keys.
+    pub(crate) fn is_swept(&self, oid: u32) -> bool {
+        self.state.job(oid).is_some_and(|job| job.is_swept)
+    }
+
+    /// The tables whose deletes are due, each with the LSN at which its scan started.
     pub(crate) fn due_deletes(&self) -> impl Iterator<Item = (u32, Lsn)> {
         self.state.stale().iter().filter_map(|(oid, stale)| match stale.1 {
             Stage::Deletes(since) => Some((*oid, Lsn::new(since))),
-            _ => None,
+            _ => Some((*oid, Lsn::new(self.state.job(*oid).filter(|job| job.is_swept)?.since?))),
         })
     }
 
     /// Ends a resynchronization. With a `hold`, the table is still reported.
     pub(crate) fn end_resync(&mut self, oid: u32, hold: Option<Hold>) {
+        if self.is_swept(oid) {
+            self.state.finish_scan(oid);
+            self.notify(oid, Notice::Published { rows: 0, rows_estimated: None, is_first: false, is_complete: true });
+        }
+        if hold == Some(Hold::Retention) {
+            self.state.note(oid, |notes| notes.work = Some(Work::Deletes));
+        }
         let cause = self.state.stale().get(&oid).map(|stale| stale.0);
         self.set_stale(oid, cause.zip(hold).map(|(cause, hold)| Stale(cause, Stage::Held(hold))));
     }
@@ -128,6 +222,12 @@ impl Snapshotter {
                 self.mark_stale(oid, Cause::Topic);
             }
         }
+    }
+
+    /// Takes the time since the session started.
+    pub(crate) fn set_time(&mut self, now: Duration) {
+        self.now = Some(now);
+        self.settling.retain(|_, burst| now < burst.end);
     }
 
     pub(crate) fn set_horizon(&mut self, horizon: u32) {

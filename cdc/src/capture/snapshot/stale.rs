@@ -20,6 +20,9 @@ pub(crate) enum Cause {
     Columns,
     Default,
     Rewritten,
+    /// A rewrite that a change of a column explains.
+    #[serde(rename(serialize = "rewritten"))]
+    Retyped,
     Truncated,
     #[serde(rename = "attached")]
     PartitionAttached,
@@ -45,6 +48,17 @@ pub(crate) enum Stage {
     Deletes(u64),
     /// Nothing happens until an operator acts.
     Held(Hold),
+}
+
+/// The parts of a resynchronization that its causes call for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Work {
+    Rows,
+    /// The same, with a search for removed rows although none are expected.
+    Checked,
+    Deletes,
+    Both,
 }
 
 /// The reason for which a table is only reported.
@@ -96,17 +110,41 @@ impl StaleState {
 }
 
 impl Cause {
+    pub(super) fn work(self) -> Work {
+        match self {
+            Cause::Columns | Cause::Default | Cause::PartitionAttached => Work::Rows,
+            Cause::Truncated | Cause::PartitionRemoved => Work::Deletes,
+            Cause::Retyped => Work::Checked,
+            _ => Work::Both,
+        }
+    }
+
+    /// A report shows the cause with the highest rank, so that a routine one hides no other.
+    pub(super) fn rank(self) -> u8 {
+        match self {
+            Cause::Publication => 0,
+            Cause::Truncated | Cause::PartitionRemoved => 1,
+            Cause::Key | Cause::Topic => 3,
+            _ => 2,
+        }
+    }
+
+    /// Whether the resynchronization starts at once, and whatever `resync.max.bytes` says.
+    pub(super) fn is_urgent(self) -> bool {
+        matches!(self, Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished)
+    }
+
     pub(crate) fn text(self) -> &'static str {
         match self {
             Cause::Gap => "the table was replaced, or was not captured for a time",
             Cause::Key => "the record key has changed",
             Cause::Columns => "a column, an enum label or a column option has changed",
             Cause::Default => "a column was added with values for the existing rows",
-            Cause::Rewritten => "the table or a partition was truncated or rewritten",
+            Cause::Rewritten | Cause::Retyped => "the table or a partition was truncated or rewritten",
             Cause::Truncated => "the table or a partition was truncated",
             Cause::PartitionAttached => "a partition was attached with rows",
             Cause::PartitionRemoved => "a partition was detached or dropped",
-            Cause::Publication => "the publication was altered",
+            Cause::Publication => "the publication was altered, which matters only if it omitted changes for a time",
             Cause::Topic => "the topic was deleted or replaced",
             Cause::Unfinished => "the first snapshot was not completed",
             Cause::Upgrade => "the table was altered shortly before pillion was upgraded",
@@ -124,10 +162,7 @@ impl Stale {
     pub(crate) fn describe(self, table: &TableName, has_key: bool) -> Staleness {
         let (Stale(cause, stage), resync) = (self, format!("`pillion cdc resync {table}`"));
         let accept = format!("or accept that with `pillion cdc resync --dismiss {table}`");
-        let rebuild = "Delete the topic and rebuild its consumers";
-        let missing = |reason: &str, fix: &str| {
-            format!("Its rows were published again, but deletes may be missing, because {reason}. {fix}, {accept}")
-        };
+        let missing = |reason: &str, fix: &str| format!("Deletes may be missing, because {reason}. {fix}, {accept}");
         let next = match stage {
             Stage::Rows | Stage::SomeRows if !has_key => {
                 format!("The table cannot be resynchronized, because {NO_KEY}, {accept}")
@@ -136,26 +171,32 @@ impl Stale {
                 return Staleness { state: StaleState::Resynchronizing, reason: cause.text().to_owned() };
             }
             Stage::Held(Hold::Mode) => {
-                format!("Run {resync}. With resync.mode=always, the connector does that by itself")
+                format!(
+                    "Run {resync}, which also publishes deletes for removed rows, {accept}. `pillion cdc snapshot {table}` publishes only the rows. With resync.mode=always, the connector resynchronizes by itself"
+                )
             }
-            Stage::Held(Hold::Size) => format!("The table is larger than resync.max.bytes. Run {resync}"),
+            Stage::Held(Hold::Size) => format!(
+                "The table is larger than resync.max.bytes, or its records may not fit on the brokers' disks. Check their free space and run {resync}"
+            ),
             Stage::Held(Hold::Stopped) => format!("Its snapshot was stopped. Run {resync}"),
-            Stage::Held(Hold::Skipped) => missing(
-                "on.error or skipped.operations has left rows unpublished",
-                &format!("Fix that and run {resync}"),
+            Stage::Held(Hold::Skipped) => format!(
+                "skipped.operations withholds its deletes, or an error has left rows unpublished; the log names those. Remove the setting or correct the rows before you run {resync}, {accept}"
             ),
             Stage::Held(Hold::NotUnique) => missing("the record key is not unique", "Give it a unique index"),
             Stage::Held(Hold::OtherSource) => {
                 missing("the topic has records of another source", "Give the table a topic of its own")
             }
-            Stage::Held(Hold::Encoding) => missing("the topic has keys in an earlier encoding", rebuild),
+            Stage::Held(Hold::Encoding) => missing(
+                "the topic has keys in an earlier encoding, whose deletes could match live rows",
+                "Remove the topic with `pillion topic delete`, after which the connector fills a new one",
+            ),
             Stage::Held(Hold::Unreadable) => missing(
                 "the connector may not read the topic",
                 &format!("Allow READ on it, as `pillion acl grant --connector` does, and run {resync}"),
             ),
             Stage::Held(Hold::Retention) => missing(
                 "retention has removed records from the topic",
-                "Rebuild its consumers and set cleanup.policy=compact",
+                &format!("Set its cleanup.policy=compact, run {resync} and rebuild its consumers"),
             ),
         };
         Staleness { state: StaleState::Reported, reason: format!("{}. {next}", cause.text()) }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::first::First;
-use super::stale::Stale;
+use super::stale::{Stale, Work};
 use super::window::{self, column_indexes};
 use crate::capture::fingerprint::{Fingerprint, hash};
 use crate::capture::{CaptureOptions, SelectedColumns};
@@ -40,6 +40,8 @@ pub(crate) struct State {
     horizon: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     stale: BTreeMap<u32, Stale>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    notes: BTreeMap<u32, Notes>,
     /// The tables that were captured earlier, if no snapshot would publish their rows when they return.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     former: BTreeSet<u32>,
@@ -50,6 +52,21 @@ pub(crate) struct State {
     topic_stem: String,
     #[serde(skip)]
     is_stored: bool,
+}
+
+/// Facts about a table's resynchronizations. Earlier releases drop them, and then do all the work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notes {
+    /// The work that is left while the table is stale.
+    #[serde(rename = "w", skip_serializing_if = "Option::is_none")]
+    pub(crate) work: Option<Work>,
+    /// Before this LSN, keys of the same shape had their values in another form.
+    #[serde(rename = "k", skip_serializing_if = "Option::is_none")]
+    pub(crate) rekeyed_at: Option<u64>,
+    /// Whether a request has published the rows again since the topic became compacted.
+    #[serde(rename = "r", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_refilled: bool,
 }
 
 /// The unfinished scans of one table.
@@ -67,12 +84,16 @@ pub(super) struct Job {
     /// Whether changes were left for the first scan to publish.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_withheld: bool,
+    /// Whether a sweep reads the keys in place of the first scan. It is not stored as `Stage::Deletes`, because an earlier
+    /// release would then delete every row that has no new record.
+    #[serde(skip)]
+    pub(super) is_swept: bool,
 }
 
 impl Job {
     /// Makes the first scan start over. Rows may then be published twice, so it is no longer a first snapshot.
     pub(super) fn restart(&mut self) {
-        (self.position, self.since, self.first) = (None, None, None);
+        (self.position, self.since, self.first, self.is_swept) = (None, None, None, false);
     }
 
     pub(super) fn is_automatic(&self) -> bool {
@@ -173,6 +194,7 @@ impl State {
         self.is_stored &= self.versions.keys().all(|oid| is_captured(*oid));
         self.versions.retain(|oid, _| is_captured(*oid));
         self.fingerprints.retain(|oid, _| is_captured(*oid));
+        self.notes.retain(|oid, _| is_captured(*oid));
         self.stale.retain(|oid, _| is_captured(*oid));
         let removed: Vec<u32> = self.pending().filter(|oid| !is_captured(*oid)).collect();
         self.jobs.retain(|oid, _| is_captured(*oid));
@@ -204,12 +226,24 @@ impl State {
         &self.stale
     }
 
+    pub(crate) fn notes(&self, oid: u32) -> Notes {
+        self.notes.get(&oid).copied().unwrap_or_default()
+    }
+
+    pub(super) fn note(&mut self, oid: u32, change: impl FnOnce(&mut Notes)) {
+        let mut notes = self.notes(oid);
+        change(&mut notes);
+        let previous = if notes == Notes::default() { self.notes.remove(&oid) } else { self.notes.insert(oid, notes) };
+        self.is_stored &= previous.unwrap_or_default() == notes;
+    }
+
     /// Returns whether that is a change.
     pub(super) fn set_stale(&mut self, oid: u32, stale: Option<Stale>) -> bool {
         let previous = match stale {
             Some(stale) => self.stale.insert(oid, stale),
             None => self.stale.remove(&oid),
         };
+        self.note(oid, |notes| notes.work = stale.and(notes.work));
         self.is_stored &= previous == stale;
         previous != stale
     }
@@ -250,7 +284,12 @@ impl State {
     /// Queues a requested scan, unless one of the same range has yet to start.
     pub(super) fn add_scan(&mut self, oid: u32, scan: Scan) -> Result<(), &'static str> {
         let is_same = |other: &Scan| (&other.from, &other.to) == (&scan.from, &scan.to);
-        if self.job(oid).is_some_and(|job| job.scans.iter().skip(job.position.is_some().into()).any(is_same)) {
+        if self.job(oid).is_some_and(|job| {
+            job.scans
+                .iter()
+                .skip((job.position.is_some() || self.notes(oid).work == Some(Work::Deletes)).into())
+                .any(is_same)
+        }) {
             return Ok(());
         }
         let requested = self.jobs.values().flat_map(|job| &job.scans).filter(|scan| scan.is_requested);

@@ -432,3 +432,50 @@ fn without_snapshots_a_table_that_returns_is_reported_although_its_topic_is_empt
         started(&options, State::decode(&snapshotter.take_state().unwrap()).unwrap(), &[captured("items")], false);
     assert_eq!(restarted.state.stale()[&OID], Stale(Cause::Gap, Stage::Held(Hold::Mode)));
 }
+
+#[test]
+fn one_scan_covers_a_burst_of_migrations_but_does_not_wait_forever() {
+    for (migrations, start) in [(3, 18), (1000, 300)] {
+        let mut snapshotter = started(&Default::default(), State::new(), &[captured("items")], true);
+        let first_read = (0..1000).find(|second| {
+            snapshotter.set_time(Duration::from_secs(*second));
+            let is_read = snapshotter.next_read(Duration::from_secs(*second)).is_some();
+            if second % 5 == 0 && second / 5 < migrations {
+                snapshotter.mark_stale(OID, Cause::Default);
+            }
+            is_read
+        });
+        assert_eq!(first_read, Some(start));
+    }
+}
+
+#[test]
+fn a_resynchronization_does_the_work_of_all_its_causes() {
+    for (causes, work) in [
+        ([Cause::Columns, Cause::Default], Work::Rows),
+        ([Cause::Truncated, Cause::PartitionRemoved], Work::Deletes),
+        ([Cause::Truncated, Cause::Default], Work::Both),
+        ([Cause::Publication, Cause::Truncated], Work::Both),
+    ] {
+        let mut state = State::new();
+        for cause in causes {
+            let mut snapshotter = started(&Default::default(), state, &[captured("items")], true);
+            snapshotter.mark_stale(OID, cause);
+            state = State::decode(&snapshotter.take_state().unwrap()).unwrap();
+        }
+        assert_eq!(state.notes(OID).work, Some(work), "{causes:?}");
+    }
+}
+
+#[test]
+fn deletes_without_rows_are_not_stored_as_if_the_rows_had_been_published() {
+    let mut model = Model::new(23, true);
+    model.finish();
+    model.snapshotter.state.resyncs = true;
+    model.snapshotter.mark_stale(OID, Cause::PartitionRemoved);
+    [Action::Read, Action::Read, Action::Read, Action::Stream, Action::Stream].into_iter().for_each(|it| model.act(it));
+    assert_eq!(model.snapshotter.due_deletes().count(), 1);
+    model.act(Action::Crash);
+    assert_eq!(model.snapshotter.due_deletes().count(), 0);
+    assert!(model.snapshotter.next_read(model.now).is_some_and(|read| read.marks_start));
+}

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::capture::context::ContextError;
+use crate::router::context::ContextError;
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 

@@ -18,7 +18,7 @@ use crate::publish::{Delivered, PublishError};
 use crate::router::{Header, OutboxEvent};
 
 const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
-const COMMIT_TIME_MICROS: i64 = 1_796_010_343_409_670;
+const COMMIT_TIME_MICROS: i64 = 1_696_010_343_409_670;
 
 fn event(context: Option<&str>) -> OutboxEvent {
     OutboxEvent {
@@ -186,4 +186,34 @@ fn the_span_of_a_change_has_its_id_and_no_column_value() {
     assert_eq!(names.map(|name| attribute(&span, name)), ["0/1530D60:1:0", "", ""]);
     assert_eq!((&event.key, &event.headers), (&before.key, &before.headers));
     assert_ne!(traceparent(&event), traceparent(&before));
+}
+
+#[test]
+fn a_dead_letter_a_rejected_row_and_an_unacknowledged_record_are_errors() {
+    let spans = RecordTracerProvider::in_memory(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
+    let (relay, stored) = (relay(Some(&spans)), Delivered { partition: 0, offset: 0 });
+    let mut event = event(Some(&format!("00-{TRACE_ID}-00f067aa0ba902b7-01")));
+    relay.start(&mut event, &position(), COMMIT_TIME_MICROS, &Arc::default()).unwrap().delivered(&stored);
+    drop(relay.start(&mut event, &position(), COMMIT_TIME_MICROS, &Arc::default()));
+    relay.reject(event.trace.clone(), &position(), None);
+    event.headers.push(Header { key: "pillion.dead-letter.reason".into(), value: Some("a value".into()) });
+    for start in [Relay::start, Relay::start_change] {
+        start(&relay, &mut event, &position(), COMMIT_TIME_MICROS, &Arc::default()).unwrap().delivered(&stored);
+    }
+    let spans = exported(&spans);
+    let kinds: Vec<_> = spans.iter().map(|span| attribute(span, "error.type")).collect();
+    assert_eq!(kinds, ["", "given_up", "rejected", "dead_letter", "dead_letter"]);
+    let statuses: Vec<_> = spans.into_iter().map(|span| span.status.unwrap()).collect();
+    assert_eq!(statuses[0].code(), StatusCode::Unset);
+    assert!(statuses[1..].iter().all(|status| status.code() == StatusCode::Error));
+    assert_eq!([&statuses[3].message, &statuses[4].message], ["a value", "the change cannot be published"]);
+}
+
+#[test]
+fn a_commit_time_in_the_future_gives_no_negative_duration() {
+    let spans = RecordTracerProvider::in_memory(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
+    let mut event = event(Some(&format!("00-{TRACE_ID}-00f067aa0ba902b7-01")));
+    drop(relay(Some(&spans)).start(&mut event, &position(), 4 * COMMIT_TIME_MICROS, &Arc::default()));
+    let span = exported(&spans).pop().unwrap();
+    assert!((span.start_time_unix_nano..4000 * COMMIT_TIME_MICROS as u64).contains(&span.end_time_unix_nano));
 }

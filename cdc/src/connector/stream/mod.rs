@@ -42,11 +42,14 @@ use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
 use rows::RowHandler;
+pub(super) use rows::may_be_refused;
 use tables::Tables;
 use writer::Writer;
 
 /// How often the status learns the server's position, and an idle stream's position is looked at.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The time in which a new session receives the rows that the previous one left unpublished.
+const REPEAT_TIME: Duration = Duration::from_secs(5);
 /// Events handled without looking at anything else.
 const EVENTS_AT_ONCE: usize = 256;
 /// How long a cancelled connector waits for what is on its way to the broker.
@@ -66,6 +69,7 @@ pub(super) struct Stream<'a, S, P: Publisher> {
     writer: Writer<'a, P>,
     /// Records that the unit's progress covers were refused, or may never have been handed to the publisher.
     is_torn: bool,
+    started: Instant,
 }
 
 /// What a stream goes by.
@@ -113,6 +117,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             reader,
             writer,
             is_torn: false,
+            started: Instant::now(),
         }
     }
 
@@ -277,6 +282,18 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         self.writer.check_liveness();
         self.via.config.status.set_server_lsn(self.reader.server_lsn());
         let now = Instant::now();
+        if self.reader.transaction().is_none() && !self.writer.has_in_flight() && !self.writer.has_uncommitted() {
+            let status = &self.via.config.status;
+            // An earlier session's last commit may have succeeded without its acknowledgement.
+            if status.source().lagging_since_ms().is_none() && now >= self.started + REPEAT_TIME {
+                status.set_pending(0);
+            }
+            let stores_headers = self.via.config.delivery == Delivery::ExactlyOnce && self.writer.client().is_some();
+            let is_anchor_due = stores_headers && self.is_verified() && status.anchor().is_due(self.committed());
+            if status.gap().needs_commit() || is_anchor_due {
+                self.writer.require_commit();
+            }
+        }
         if self.writer.is_commit_due(now) || self.writer.is_idle_commit_due(now) {
             self.writer.commit().await?;
         } else if self.reader.transaction().is_some() {
@@ -308,7 +325,12 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         status.set_confirmed(end_lsn);
         status.committed(&reached);
         let is_pending = self.writer.has_in_flight() || self.writer.has_uncommitted();
-        status.set_pending(if is_pending { reached.commit_time_micros.div_euclid(1000) } else { 0 });
+        // The commit of an idle position says nothing about the age of the rows after it.
+        if !is_pending {
+            status.set_pending(0);
+        } else if reached.rows > 0 && reached.commit_time_micros > 0 {
+            status.set_pending(reached.commit_time_micros.div_euclid(1000));
+        }
         status.set_server_lsn(self.reader.server_lsn().max(end_lsn));
         Ok(())
     }
@@ -317,6 +339,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// failed publisher it is found out whether a row is to blame.
     pub(super) async fn leave(&mut self, ended: Ended, cancelled: &CancellationToken) -> Ended {
         self.is_torn |= self.writer.is_mid_change();
+        // After a gap, the progress lacks the hidden columns until the change handler has stored them again.
+        self.is_torn |= self.via.config.capture.is_enabled() && self.changes.is_none();
         match ended {
             Ended::Cancelled | Ended::Fatal(_) => {
                 // What waits behind a refused row or commit may be accepted, and its progress would speak for both.

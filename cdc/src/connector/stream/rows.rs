@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use pillion_trace_context::causes;
@@ -20,10 +21,11 @@ use crate::postgres::pgoutput::{Cell, Message, Operation};
 use crate::progress::SourceName;
 use crate::publish::Publisher;
 use crate::router::{LayoutError, OutboxEvent, Poison, PoisonContent, RouteError};
-use crate::source::ReplicationSession;
+use crate::source::{ReplicationError, ReplicationSession, of_control};
 
 /// No topic in earnest use takes less.
 const SMALL_EVENT_BYTES: usize = 4096;
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides what becomes of each row. It borrows the parts of a stream, and has no state of its own.
 ///
@@ -83,7 +85,15 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     async fn classify(&mut self, relation_id: u32) -> Result<(), Ended> {
         if let Some(candidate) = self.tables.candidate(relation_id, self.reader.transaction_id()) {
             let membership = self.reader.classify(candidate).await?;
-            self.tables.classify(relation_id, membership);
+            if membership == Membership::Outbox {
+                let completing = self.tables.complete(relation_id, self.reader.transaction_id(), self.via);
+                let completed = tokio::time::timeout(CATALOG_TIMEOUT, Box::pin(completing)).await;
+                completed
+                    .map_err(|late| ReplicationError::Lost(late.into()))
+                    .and_then(|it| it.map_err(of_control))
+                    .map_err(Ended::Session)?;
+            }
+            self.tables.classify(relation_id, membership, self.via.config.kafka.schedule.table.as_ref());
         }
         Ok(())
     }
@@ -126,7 +136,16 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             let reason = unknown_table(&position.table);
             return self.poison(position, reason.into(), poison).await;
         }
-        match self.via.router.route(&layout, row, commit_time_micros.div_euclid(1000)) {
+        let time_ms = commit_time_micros.div_euclid(1000);
+        let report = |error| self.via.config.status.add_unreadable_context(&position, error);
+        let routed = self.via.router.route_reporting(&layout, row, time_ms, report);
+        if routed.is_ok()
+            && !self.writer.sent().is_read_from_table()
+            && let Some(id) = &position.id
+        {
+            self.via.config.status.anchor().add_row(&position.table, id, self.reader.transaction_id(), time_ms);
+        }
+        match routed {
             Ok(event) if may_be_refused(&event) => {
                 Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
             }
@@ -166,6 +185,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if self.is_published(&position, || None)? {
             return Ok(());
         }
+        self.via.config.status.anchor().add_message();
         if let Some(slot) = self.reader.other_message_publisher().await? {
             return Err(Ended::Fatal(shared_prefix(&self.via.config.message_prefix, &slot)));
         }
@@ -175,7 +195,8 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if let Some(bytes) = cut_from {
             return self.poison(position, RouteError::TooLarge { bytes }.into(), poison).await;
         }
-        match self.via.router.route_emitted(content, commit_time_micros.div_euclid(1000)) {
+        let report = |error| self.via.config.status.add_unreadable_context(&position, error);
+        match self.via.router.route_emitted_reporting(content, commit_time_micros.div_euclid(1000), report) {
             Ok(event) if may_be_refused(&event) => {
                 Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
             }
@@ -220,6 +241,9 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         };
         let position = RowPosition { id, ..position };
         let is_final = self.writer.refusal(&position).is_some_and(|refusal| refusal.is_final);
+        if self.via.config.on_error != OnError::DeadLetter {
+            self.via.relay.reject(self.via.router.trace_of(&content), &position, Some(causes::text(&*reason)));
+        }
         match self.via.config.on_error {
             OnError::Skip => {
                 self.writer.skip(position, &*reason);
@@ -260,6 +284,6 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
 }
 
 /// Whether its topic's settings are worth a look before it is sent.
-pub(super) fn may_be_refused(event: &OutboxEvent) -> bool {
+pub(in crate::connector) fn may_be_refused(event: &OutboxEvent) -> bool {
     event.key.is_none() || event.size() > SMALL_EVENT_BYTES
 }

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use crate::catalog::{self, Candidate, Membership};
+use super::Via;
+use crate::catalog::{self, Candidate, Membership, TableDetails};
 use crate::config::{ConfigError, ConnectorConfig};
 use crate::connector::error::ConnectorError;
-use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Column, Operation, Relation};
+use crate::postgres::{Control, ControlError, TableName};
+use crate::preflight::schemas::with_schemas;
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
@@ -41,7 +43,7 @@ pub(super) struct Table {
 /// also describes partitions whose rows it then sends as their parent's.
 #[derive(Clone)]
 pub(super) enum TableState {
-    Described(Arc<TableName>),
+    Described(Arc<Relation>),
     Classified(Membership),
 }
 
@@ -81,9 +83,8 @@ impl Tables {
         }
         let layout = router.layout(&relation).map(Arc::new).map_err(Arc::new);
         let padded = (layout.is_err() && self.tolerates_missing_columns).then(|| padded(router, &mut relation));
-        let name = TableName { schema: relation.schema, name: relation.name };
-        let table = Table { name: name.to_string().into(), layout, padded, state: TableState::Described(name.into()) };
-        self.by_id.insert(relation.id, table);
+        let (id, name) = (relation.id, format!("{}.{}", relation.schema, relation.name).into());
+        self.by_id.insert(id, Table { name, layout, padded, state: TableState::Described(relation.into()) });
         Ok(())
     }
 
@@ -100,14 +101,51 @@ impl Tables {
 
     /// What has to be classified before a change of table `id` in transaction `transaction_id` can be handled.
     pub(super) fn candidate(&self, id: u32, transaction_id: u32) -> Option<Candidate> {
-        let Table { state: TableState::Described(name), layout, .. } = self.by_id.get(&id)? else { return None };
-        Some(Candidate { oid: id, name: (**name).clone(), has_outbox_columns: layout.is_ok(), transaction_id })
+        let Table { state: TableState::Described(relation), layout, .. } = self.by_id.get(&id)? else { return None };
+        let name = TableName { schema: relation.schema.clone(), name: relation.name.clone() };
+        Some(Candidate { oid: id, name, has_outbox_columns: layout.is_ok(), transaction_id })
     }
 
-    pub(super) fn classify(&mut self, id: u32, membership: Membership) {
+    /// Adds what only the catalogs know to the layout of an outbox table.
+    pub(super) async fn complete(&mut self, id: u32, transaction_id: u32, via: &Via<'_>) -> Result<(), ControlError> {
+        let Some(table) = self.by_id.get_mut(&id) else { return Ok(()) };
+        let (TableState::Described(relation), Ok(layout)) = (&table.state, &table.layout) else { return Ok(()) };
+        let (config, key) = (via.config, &via.config.router.event_key);
+        let lacks_key = !layout.has_key() && !key.is_empty();
+        if layout.has_key() {
+            config.status.keys().lock().add(&table.name);
+        }
+        let had_key = config.status.keys().lock().contains(&table.name);
+        if !lacks_key && !config.writes_schemas() {
+            return Ok(());
+        }
+        let control = Control::connect(&config.postgres).await?;
+        catalog::until_visible(control.client(), transaction_id).await?;
+        if lacks_key
+            && (had_key || TableDetails::load(control.client(), id).await?.is_some_and(|it| it.column(key).is_some()))
+        {
+            // The table has a key, so rows without it would be published out of order.
+            let error =
+                LayoutError { table: table.name.to_string(), column: key.clone(), option: "table.field.event.key" };
+            let mut relation = Relation::clone(relation);
+            relation.columns.push(Column { name: key.clone(), type_id: 0, type_modifier: -1 });
+            table.padded = self.tolerates_missing_columns.then(|| padded(via.router, &mut relation));
+            table.layout = Err(error.into());
+            return Ok(());
+        }
+        if lacks_key {
+            config.status.keys().lock().keyless = Some(table.name.to_string());
+        }
+        table.layout = Ok(with_schemas(control.client(), config, relation, TableLayout::clone(layout)).await?.into());
+        Ok(())
+    }
+
+    /// `schedule` has an outbox's columns too, but its rows are meant to be ignored.
+    pub(super) fn classify(&mut self, id: u32, membership: Membership, schedule: Option<&TableName>) {
         let Some(table) = self.by_id.get_mut(&id) else { return };
         table.state = TableState::Classified(membership);
-        if membership == Membership::Other && table.layout.is_ok() {
+        let is_schedule = schedule.is_some_and(|name| name.to_string() == *table.name);
+        if membership == Membership::Other && table.layout.is_ok() && !is_schedule {
             tracing::warn!(table = %table.name, "the publication covers a table that is not in table.include.list; its rows are ignored");
         }
     }

@@ -86,7 +86,8 @@ impl Unit {
             idle: Lsn::ZERO,
             is_urgent: false,
             committed: None,
-            interval,
+            // Waiting must not bring a unit to the age at which a transaction is split.
+            interval: interval.min(transaction_timeout / 4),
             split_time: transaction_timeout / 2,
         }
     }
@@ -201,7 +202,7 @@ impl Unit {
     }
 
     fn busy_time(&self) -> Duration {
-        if self.is_behind { BEHIND_TIME } else { BUSY_TIME }
+        self.interval.max(if self.is_behind { BEHIND_TIME } else { BUSY_TIME })
     }
 
     /// Whether it has to be committed although more is waiting.

@@ -24,7 +24,7 @@ use super::unit::Unit;
 use crate::config::{Delivery, OnError};
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::refusals::{Refusal, Refusals};
-use crate::connector::relay::RelaySpan;
+use crate::connector::relay::{Relay, RelaySpan};
 use crate::connector::row::{ChangeId, RowPosition};
 use crate::connector::waiting::Waiting;
 use crate::postgres::Lsn;
@@ -98,6 +98,10 @@ impl<'a, P: Publisher> Writer<'a, P> {
     /// The progress of everything that is published.
     pub(super) fn committed(&self) -> &Progress {
         &self.committed
+    }
+
+    pub(super) fn relay(&self) -> &Relay {
+        self.via.relay
     }
 
     /// Whether the broker has acknowledged anything.
@@ -535,5 +539,5 @@ fn not_committed(error: PublishError) -> Ended {
 }
 
 fn log_skipped(position: &RowPosition, reason: &(dyn Error + Send + Sync)) {
-    tracing::warn!(row = %position, reason = causes::text(reason), "row skipped (on.error=skip)");
+    tracing::warn!(row = %position, reason = causes::text(reason), "row skipped (on.error=skip, or a resynchronization)");
 }

@@ -11,9 +11,10 @@
 use std::time::Duration;
 
 use pillion_trace_context::causes;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::backoff::Backoff;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::connector::error::ConnectorError;
 use crate::postgres::{Control, ControlError, Lsn};
@@ -22,8 +23,6 @@ use crate::status::{StartStage, State};
 
 const DELAY_MIN: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(30);
-/// The interval at which an unchanged failure is logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
 /// The shortest time for which a retry must run to count as a recovery, unless its position shows one.
 const STABLE_MIN: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -34,35 +33,33 @@ struct Failure {
     reason: String,
     /// The commit LSN of the row that caused it, if a row did.
     position: Option<Lsn>,
-    logged_at: Instant,
-    delay: Duration,
+    backoff: Backoff,
     /// The time for which the latest retry has been streaming or on standby.
     running_for: Duration,
     /// The time for which a retry must run to count as a recovery.
     stable_after: Duration,
 }
 
-/// Runs the connector until it is cancelled, however often it fails.
-///
-/// # Errors
-/// Only the error of a connector that was not paused and failed while it was shutting down.
-pub(super) async fn supervise(mut config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+/// Runs the connector until it is cancelled, however often it fails. A failure that coincides with the shutdown is
+/// retried by the next start, so it does not affect the exit code either.
+pub(super) async fn supervise(mut config: ConnectorConfig, cancelled: CancellationToken) {
     let mut failure = None;
     loop {
         let outcome = tokio::select! {
             outcome = super::attempt(config.clone(), &cancelled) => outcome,
             never = watch_for_recovery(&config, &mut failure) => match never {},
         };
-        let error = match outcome {
-            Err(error) if !cancelled.is_cancelled() => error,
-            _ if failure.is_some() => return Ok(()),
-            outcome => return outcome,
-        };
-        let current = Failure::report(failure.take(), &error);
+        let Err(error) = outcome else { return };
+        if cancelled.is_cancelled() {
+            tracing::warn!(reason = causes::text(&error), "the connector failed while it was stopping");
+            return;
+        }
+        let mut current = Failure::report(failure.take(), &error);
         config.status.set_paused(&current.reason);
-        let waiting = async { tokio::join!(sleep(current.delay), refresh_slot_status(&config)) };
+        let delay = current.backoff.next_delay(DELAY_MIN, DELAY_MAX);
+        let waiting = async { tokio::join!(sleep(delay), refresh_slot_status(&config)) };
         if cancelled.run_until_cancelled(waiting).await.is_none() {
-            return Ok(());
+            return;
         }
         revoke_used_permissions(&mut config);
         failure = Some(current);
@@ -73,27 +70,21 @@ impl Failure {
     /// Logs `error` unless it repeats a recently logged one.
     fn report(previous: Option<Failure>, error: &ConnectorError) -> Failure {
         let reason = causes::text(error);
-        let logged_at = match &previous {
-            Some(previous) if previous.reason == reason && previous.logged_at.elapsed() < REMINDER_INTERVAL => {
-                tracing::debug!(reason, "the connector has failed again");
-                previous.logged_at
-            }
-            _ => {
-                tracing::error!(reason, "the connector has failed and will be retried (on.failure=pause)");
-                Instant::now()
-            }
-        };
+        // A failure that persists takes about as long to recur as it did the last time.
+        let stable_after = previous.as_ref().map_or(STABLE_MIN, |previous| STABLE_MIN.max(previous.running_for * 2));
+        let mut backoff = previous.map(|previous| previous.backoff).unwrap_or_default();
+        if backoff.should_log(&reason) {
+            tracing::error!(reason, "the connector has failed and will be retried (on.failure=pause)");
+        } else {
+            tracing::debug!(reason, "the connector has failed again");
+        }
         let position = match error {
             ConnectorError::Row { position, .. } | ConnectorError::Broker { position: Some(position), .. } => {
                 Some(position.commit_lsn)
             }
             _ => None,
         };
-        // A failure that persists takes about as long to recur as it did the last time.
-        let (delay, stable_after) = previous.map_or((DELAY_MIN, STABLE_MIN), |previous| {
-            ((previous.delay * 2).min(DELAY_MAX), STABLE_MIN.max(previous.running_for * 2))
-        });
-        Failure { reason, position, logged_at, delay, running_for: Duration::ZERO, stable_after }
+        Failure { reason, position, backoff, running_for: Duration::ZERO, stable_after }
     }
 
     fn is_resolved(&self, state: State, confirmed: Lsn, mode: SourceMode) -> bool {
@@ -141,6 +132,8 @@ pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
     let Some(slot) = slot else { return };
     config.status.set_confirmed(slot.confirmed_flush);
     config.status.set_server_lsn(server);
+    config.status.source().receive(slot.confirmed_flush);
+    config.status.source().sample(server);
     config.status.set_retained(slot.restart.map_or(0, |restart| server.bytes_since(restart)));
 }
 

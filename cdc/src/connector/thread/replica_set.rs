@@ -15,6 +15,7 @@ use crate::config::{ConnectorConfig, SourceMode};
 use crate::connector::error::ConnectorError;
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl};
 use crate::preflight::slot_state;
+use crate::terms::Terms;
 
 const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,15 +24,16 @@ const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(in crate::connector) async fn supervise(
     mut config: ConnectorConfig,
     replica_set: &str,
-    mut leadership: watch::Receiver<Option<i32>>,
+    leadership: watch::Receiver<Option<i32>>,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
+    let terms = Terms(Some(leadership.clone()));
     loop {
         config.status.stand_by();
         let epoch = tokio::select! {
             biased;
             () = cancelled.cancelled() => return Ok(()),
-            epoch = next_epoch(&mut leadership) => epoch,
+            epoch = terms.begun() => epoch,
             never = wait_for_slot(&config) => match never {},
         };
         tracing::info!(epoch, "this member is the leader, so the connector starts");
@@ -39,12 +41,10 @@ pub(in crate::connector) async fn supervise(
         config.status.stream().begin_term(epoch, leadership.clone());
         let stop = cancelled.child_token();
         let mut running = Box::pin(suspension::supervise(config.clone(), stop.clone()));
-        tokio::select! {
-            // An error that coincides with the loss of the leadership may be caused by it.
-            biased;
-            _ = leadership.wait_for(|current| *current != Some(epoch)) => stop.cancel(),
-            outcome = &mut running => return outcome,
+        if let Some(outcome) = terms.run_in(epoch, &mut running).await {
+            return outcome;
         }
+        stop.cancel();
         if let Err(error) = running.await {
             tracing::warn!(reason = causes::text(&error), "the connector did not stop cleanly");
         }
@@ -61,14 +61,6 @@ impl PostgresUrl {
     #[doc(hidden)]
     pub async fn is_reachable(&self) -> bool {
         Control::connect(self).await.is_ok()
-    }
-}
-
-async fn next_epoch(leadership: &mut watch::Receiver<Option<i32>>) -> i32 {
-    let epoch = leadership.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch);
-    match epoch {
-        Some(epoch) => epoch,
-        None => std::future::pending().await,
     }
 }
 

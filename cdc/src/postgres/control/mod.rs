@@ -23,6 +23,8 @@ use super::url::{PostgresUrl, ServerState};
 
 /// A server older than this lacks pgoutput's `messages` option.
 const SERVER_VERSION_MIN: i32 = 140_000;
+/// Ends the reason of that refusal, because the released [`ControlError`] has no field for its SQLSTATE.
+const MISSING_DATABASE: &str = "; check the database name, or create the database";
 
 /// A connection and the task that drives it. Dropping it closes the connection.
 pub(crate) struct Control {
@@ -77,12 +79,30 @@ pub enum ControlError {
 }
 
 impl ControlError {
+    /// The SQLSTATE with which the server rejected a statement.
+    pub(crate) fn sql_state(&self) -> Option<&SqlState> {
+        self.rejection().map(DbError::code)
+    }
+
+    /// The error's text without a statement's DETAIL, which can quote a whole row.
+    pub(crate) fn safe_message(&self) -> String {
+        self.rejection().map_or_else(|| causes::text(self), |response| response.message().to_owned())
+    }
+
+    pub(crate) fn rejection(&self) -> Option<&DbError> {
+        if let ControlError::Query(error) = self { error.as_db_error() } else { None }
+    }
+
+    pub(crate) fn is_missing_database(&self) -> bool {
+        matches!(self, ControlError::Refused { reason, .. } if reason.ends_with(MISSING_DATABASE))
+    }
+
     /// Whether another try may help.
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
             ControlError::Refused { .. } | ControlError::Tls { .. } | ControlError::Version { .. } => false,
             // A statement the server understood and refused; a connection that ended with it is another matter.
-            ControlError::Query(error) => error.as_db_error().is_none_or(|answer| is_passing(answer.code())),
+            ControlError::Query(_) => self.sql_state().is_none_or(is_passing),
             ControlError::Unreachable { .. } | ControlError::Answer(_) => true,
         }
     }
@@ -205,6 +225,7 @@ fn refused(url: &PostgresUrl, source: tokio_postgres::Error) -> ControlError {
         // PgBouncer reports a wrong password as a protocol violation.
         Some(answer) if is_final(answer.code()) || answer.message().ends_with("authentication failed") => {
             let hint = match refusal::hint(answer.message()) {
+                _ if *answer.code() == SqlState::INVALID_CATALOG_NAME => MISSING_DATABASE,
                 "" => "; check the user, the password, the database name and pg_hba.conf",
                 hint => hint,
             };

@@ -15,7 +15,8 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use pillion_tls::internal::{Trust, Verifier, identity};
+use pillion_tls::internal::{Store, Trust, Verifier, identity};
+use pillion_tls::{KeyStore, Source, TrustStore};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -81,6 +82,8 @@ impl TlsSettings {
         let builder = self.verifier()?.install(builder);
         let Some((certificate, key)) = self.client_certificate() else { return Ok(builder.with_no_client_auth()) };
         let chain = certificates("sslcert", &certificate)?;
+        Store::Keys(KeyStore::from_parts(Source::file("sslcert", &certificate), Source::file("sslkey", &key)))
+            .register();
         let key = read_pem(&key, PrivateKeyDer::from_pem_slice)
             .map_err(|error| file("sslkey", &key, format!("{error}; expected an unencrypted private key in PEM")))?;
         Ok(builder.with_client_cert_resolver(identity(chain, &key).map_err(TlsError::Identity)?.resolver()))
@@ -98,8 +101,11 @@ impl TlsSettings {
                 let reasons: Vec<String> = found.errors.iter().map(ToString::to_string).collect();
                 Trust::of_system(roots).ok_or_else(|| TlsError::System(reasons.join("; ")))?
             }
-            Roots::File(path) => Trust::of_certificates(certificates("sslrootcert", &path)?)
-                .map_err(|problem| file("sslrootcert", &path, problem.to_string()))?,
+            Roots::File(path) => {
+                Store::Trusted(TrustStore::new(Source::file("sslrootcert", &path))).register();
+                Trust::of_certificates(certificates("sslrootcert", &path)?)
+                    .map_err(|problem| file("sslrootcert", &path, problem.to_string()))?
+            }
             Roots::Missing(expected) => {
                 return Err(TlsError::NoRoots { mode: mode.name(), expected: expected.display().to_string() });
             }

@@ -42,8 +42,12 @@ const DRIVER_TUNING: &str = "adaptiveFetch adaptiveFetchMaximum adaptiveFetchMin
     reWriteBatchedInserts sendBufferSize socketTimeout sslResponseTimeout stringtype tcpKeepAlive tcpNoDelay unknownLength \
     useUnicode async_fallback command_timeout prepare_threshold prepared_statement_cache_size";
 
+/// Labels in Supabase's pooled URLs, which have no effect on a connection.
+const LABELS: &str = "supa";
+
 /// Parameters that decide how a connection is secured or routed, with the alternative to each.
-const UNSUPPORTED: [(&str, &str); 7] = [
+const UNSUPPORTED: [(&str, &str); 8] = [
+    ("unix_sock", "name the socket's directory with host, as in host=/cloudsql/PROJECT:REGION:INSTANCE"),
     ("sslidentity", "convert the PKCS#12 file to PEM with `openssl pkcs12`, and set sslcert and sslkey"),
     ("sslfactoryarg", "name the CA certificate with sslrootcert"),
     ("sslhostnameverifier", "use sslmode=verify-full, or verify-ca to skip the host name check"),
@@ -81,7 +85,7 @@ fn lists(names: &str, name: &str) -> bool {
 /// Whether `name` is a parameter of one of the dialects.
 pub(super) fn is_known(name: &str) -> bool {
     ALIASES.iter().chain(&UNSUPPORTED).any(|(known, _)| *known == name)
-        || [INTERPRETED, PRISMA, DRIVER_TUNING].iter().any(|names| lists(names, name))
+        || [INTERPRETED, PRISMA, DRIVER_TUNING, LABELS].iter().any(|names| lists(names, name))
 }
 
 pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {

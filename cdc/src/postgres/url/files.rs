@@ -34,8 +34,10 @@ pub(super) fn password(path: &Path, wanted: [&str; 4]) -> Result<Option<String>,
     if !metadata.is_file() {
         return Err(ignored("it is not a regular file"));
     }
-    if metadata.permissions().mode() & 0o077 != 0 {
-        return Err(ignored("it has group or world access; restrict it with `chmod 600`"));
+    // libpq refuses 0440, but that is the strictest mode of a Kubernetes Secret in a pod with `fsGroup`.
+    let mode = metadata.permissions().mode() & 0o777;
+    if mode & 0o077 != 0 && mode != 0o440 {
+        return Err(ignored("it has group or world access; restrict it with `chmod 600`, or mount it with mode 0440"));
     }
     let text = read(path).map_err(|error| ignored(&error.to_string()))?;
     let matching = |line: &str| {

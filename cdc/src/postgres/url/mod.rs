@@ -22,6 +22,7 @@ mod dialect;
 mod files;
 mod hosts;
 mod parameters;
+mod pasted;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,11 @@ pub enum PostgresUrlError {
     Tls(#[from] SettingsError),
 }
 
+/// Logs the warnings that the first connection would log.
+pub fn log_url_warnings(url: &PostgresUrl) {
+    url.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+}
+
 /// The error for an invalid part. `message` must not repeat text that could belong to a password.
 fn invalid(message: impl Into<String>) -> PostgresUrlError {
     SettingsError::Invalid(message.into()).into()
@@ -87,7 +93,9 @@ fn invalid(message: impl Into<String>) -> PostgresUrlError {
 
 impl PostgresUrl {
     fn parse(text: &str, environment: Environment<'_>) -> Result<PostgresUrl, PostgresUrlError> {
-        let dialect::Translation { mut parameters, mut warnings } = dialect::translate(syntax::split(text)?)?;
+        let parts = syntax::split(text).map_err(|error| pasted::correction(text).map_or(error, invalid))?;
+        let dialect::Translation { mut parameters, mut warnings } = dialect::translate(parts)?;
+        warnings.extend(parameters.get("password").and_then(pasted::placeholder_warning));
         let uses_environment =
             parameters.choice("use_environment", &[("true", true), ("false", false)])? != Some(false);
         let environment = if uses_environment { environment } else { &|_: &str| None };
@@ -137,6 +145,11 @@ impl PostgresUrl {
             ChannelBinding::Require => config::ChannelBinding::Require,
         });
         config
+    }
+
+    /// This URL without its `target_session_attrs`.
+    pub(crate) fn in_any_role(self) -> PostgresUrl {
+        PostgresUrl { target: Target::Any, ..self }
     }
 
     /// One single-host URL per host, in the order in which they are tried.
@@ -231,6 +244,12 @@ impl PostgresUrl {
         self.hosts[0].port
     }
 
+    /// The hosts and the database, without the user.
+    pub(crate) fn location(&self) -> String {
+        let hosts: Vec<String> = self.hosts.iter().map(|host| format!("{}:{}", host.name, host.port)).collect();
+        format!("{}/{}", hosts.join(","), self.database())
+    }
+
     /// The user.
     pub fn user(&self) -> &str {
         self.config.get_user().unwrap_or_default()
@@ -298,8 +317,7 @@ impl FromStr for PostgresUrl {
 
 impl fmt::Display for PostgresUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hosts: Vec<String> = self.hosts.iter().map(|host| format!("{}:{}", host.name, host.port)).collect();
-        write!(f, "postgresql://{}@{}/{}", self.user(), hosts.join(","), self.database())
+        write!(f, "postgresql://{}@{}", self.user(), self.location())
     }
 }
 

@@ -226,3 +226,49 @@ fn an_error_names_the_wrong_part_and_never_the_password() {
         assert!(error.to_string().contains(variable), "{error}");
     }
 }
+
+#[test]
+fn the_connection_strings_of_hosted_services_are_accepted() {
+    for (text, host) in [
+        ("postgresql://me:s3cr3t@ep-a.neon.test/shop?sslmode=require&channel_binding=require", "ep-a.neon.test"),
+        ("postgresql://me:s3cr3t@ep-a.neon.test/shop?options=endpoint%3Dep-a", "ep-a.neon.test"),
+        ("postgres://me.ref:s3cr3t@pooler.test:6543/shop?sslmode=require&supa=base-pooler.x", "pooler.test"),
+        ("postgres://me.ref:s3cr3t@pooler.test:6543/shop?pgbouncer=true", "pooler.test"),
+        ("user=me \npassword=s3cr3t \nhost=supabase.test\nport=5432\ndbname=shop", "supabase.test"),
+        ("jdbc:postgresql://azure.test:5432/shop?user=me&password=s3cr3t&sslmode=require", "azure.test"),
+        ("postgresql://me:s3cr3t@/shop?host=/cloudsql/acme:us-east1:db", "/cloudsql/acme:us-east1:db"),
+    ] {
+        let url = parse(text).unwrap();
+        assert_eq!((url.host().as_str(), url.password(), url.database()), (host, "s3cr3t", "shop"));
+    }
+}
+
+#[test]
+fn other_text_from_a_services_console_is_refused_with_the_correction() {
+    for (text, expected) in [
+        ("psql 'postgresql://me:s3cr3t@db/shop?sslmode=require'", "psql command"),
+        ("psql \"host=db user=me password=s3cr3t\"", "psql command"),
+        ("psql -h db -p 5432 -d shop -U me", "psql command"),
+        ("DATABASE_URL=\"postgresql://me:s3cr3t@db/shop\"", "assigns a variable"),
+        ("export PGHOST=db\nexport PGPASSWORD=s3cr3t", "assigns a variable"),
+        ("Server=db;Database=shop;Port=5432;User Id=me;Password=s3cr3t;Ssl Mode=Require;", ".NET"),
+        ("User Id=me;Password=s3cr3t;Server=db", ".NET"),
+        (r#"{"username":"me","password":"s3cr3t","host":"db"}"#, "JSON"),
+        ("acme:us-east1:db", "host=/cloudsql/"),
+        ("postgresql+pg8000://me:s3cr3t@/shop?unix_sock=/cloudsql/a:b:c/.s.PGSQL.5432", "host=/cloudsql/"),
+        ("shop.abc.rds.test:5432", "expected postgresql://"),
+    ] {
+        let message = parse(text).unwrap_err().to_string();
+        assert!(message.contains(expected) && !message.contains("s3cr3t"), "{text}: {message}");
+    }
+}
+
+#[test]
+fn a_placeholder_for_the_password_gets_a_warning() {
+    for (password, expected) in
+        [("[YOUR-PASSWORD]", true), ("{your_password}", true), ("password", false), ("[x]", false)]
+    {
+        let url = parse(&format!("postgresql://me:{password}@db/shop")).unwrap();
+        assert_eq!(url.warnings().iter().any(|warning| warning.contains("placeholder")), expected, "{password}");
+    }
+}

@@ -118,5 +118,5 @@ fn without_binding(code: i32) -> &'static str {
 }
 
 fn refused(reason: &str) -> WalsenderError {
-    WalsenderError::Refused { reason: reason.to_owned(), hint: "" }
+    WalsenderError::Refused { reason: reason.to_owned(), hint: "", state: None }
 }

@@ -3,6 +3,7 @@
 use std::io;
 
 use thiserror::Error;
+use tokio_postgres::error::SqlState;
 
 use crate::postgres::pgoutput::DecodeError;
 
@@ -17,7 +18,7 @@ pub(crate) enum WalsenderError {
     SlotBusy { reason: String },
     /// The server refuses permanently. `hint` gives the fix, or is empty.
     #[error("{reason}{hint}")]
-    Refused { reason: String, hint: &'static str },
+    Refused { reason: String, hint: &'static str, state: Option<SqlState> },
     /// A message that is not `pgoutput`.
     #[error("a message from PostgreSQL cannot be decoded")]
     Decode(#[from] DecodeError),
@@ -26,8 +27,7 @@ pub(crate) enum WalsenderError {
 impl WalsenderError {
     /// The server's error code for a refusal; otherwise empty.
     pub(crate) fn sql_state(&self) -> &str {
-        let WalsenderError::Refused { reason, .. } = self else { return "" };
-        reason.rsplit_once("(SQLSTATE ").map_or("", |(_, state)| state.trim_end_matches(')'))
+        if let WalsenderError::Refused { state: Some(state), .. } = self { state.code() } else { "" }
     }
 }
 

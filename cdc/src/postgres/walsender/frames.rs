@@ -141,7 +141,9 @@ fn of_server(fields: &[u8]) -> WalsenderError {
     match refusal::hint(&reason) {
         _ if state == "55006" => WalsenderError::SlotBusy { reason },
         "" if may_pass => WalsenderError::Lost(reason.into()),
-        hint => WalsenderError::Refused { reason, hint },
+        hint => {
+            WalsenderError::Refused { reason, hint, state: Some(tokio_postgres::error::SqlState::from_code(state)) }
+        }
     }
 }
 

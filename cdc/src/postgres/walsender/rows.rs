@@ -15,12 +15,9 @@ use super::{SESSION_OPTIONS, Walsender, WalsenderError, oversized};
 use crate::postgres::charset::Charset;
 use crate::postgres::control::Control;
 use crate::postgres::pgoutput::{Cell, Needed, RowBudget};
+use crate::postgres::profile::READ_ROWS;
 use crate::postgres::quoting::literal;
 use crate::postgres::url::PostgresUrl;
-
-/// Bounds how long a lock is awaited or held, also if the client stalls.
-const TIMEOUTS: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = '60s';
-    SET LOCAL idle_in_transaction_session_timeout = '60s';";
 
 /// Dropping it closes the connection, which is the only way to abandon a query.
 pub(crate) struct RowReader {
@@ -46,7 +43,7 @@ impl RowReader {
         }
         let formats = SESSION_OPTIONS.split("-c ").skip(1).map(|setting| format!("SET LOCAL {setting};"));
         let encoding = format!("SET LOCAL client_encoding = {};", literal(&encoding));
-        let settings = formats.chain([TIMEOUTS.to_owned(), encoding]).collect();
+        let settings = formats.chain([READ_ROWS.to_string(), encoding]).collect();
         Ok(RowReader { connection, settings, row_bytes_max, needed: Vec::new(), sent_bytes: 0 })
     }
 

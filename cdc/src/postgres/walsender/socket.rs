@@ -28,7 +28,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 /// `prefer` and a server without TLS, and where it is a Unix socket.
 pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>>), WalsenderError> {
     let (host, mode) = (url.host(), url.tls().mode());
-    let refused = |reason| WalsenderError::Refused { reason, hint: "" };
+    let refused = |reason| WalsenderError::Refused { reason, hint: "", state: None };
     if url.is_unix_socket() {
         return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{}", url.port())).await?), None));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pillion_client::{AdminError, Client as KafkaClient, ErrorCode, Offset};
 use pillion_trace_context::causes;
 
-use super::{KafkaCluster, progress_topic};
+use super::KafkaCluster;
 use crate::config::ConnectorConfig;
 use crate::progress::{Progress, SourceName};
 
@@ -64,14 +64,13 @@ pub(crate) async fn progress_or_other_system(
     if let Some(progress) = progress(config, source).await? {
         return Ok((Some(progress), None));
     }
-    let topics = within(async {
+    within(async {
         let client = connect(config).await?;
-        let topics = client.admin().list_topics().await;
+        let other = super::predecessor::find(&client, config, source).await;
         client.shutdown().await;
-        topics.map_err(|error| causes::text(&error))
+        Ok((None, other.map_err(|error| causes::text(&error))?))
     })
-    .await?;
-    Ok((None, topics.iter().find_map(|topic| progress_topic::other_system(&topic.name, source)).map(str::to_owned)))
+    .await
 }
 
 async fn within<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {

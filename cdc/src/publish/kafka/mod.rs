@@ -7,6 +7,7 @@ mod errors;
 pub(crate) mod inspection;
 mod last_commit;
 mod partition_counts;
+pub(crate) mod predecessor;
 pub(crate) mod progress_topic;
 mod recreated;
 mod topic_rules;
@@ -27,13 +28,15 @@ use pillion_client::{
 
 use super::{Asked, Cluster, Delivered, PublishError, Publisher};
 use crate::config::{ConnectorConfig, Delivery, OnPartitionsChanged};
-use crate::progress::mark::{SharedMark, letter_position};
+use crate::progress::mark::letter_position;
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
+use crate::status::Status;
 use commit_limit::CommitLimit;
 use errors::{of_admin, of_client, of_produce, of_transaction};
 use last_commit::{LastCommit, PendingCommit};
 use partition_counts::PartitionCounts;
+use progress_topic::Stored;
 use topics::Topics;
 use transactional::Transactions;
 
@@ -56,7 +59,7 @@ pub(crate) struct KafkaPublisher {
     client: Client,
     topics: Topics,
     producer: KafkaProducer,
-    mark: SharedMark,
+    status: Status,
     dead_letter_topic: String,
 }
 
@@ -114,9 +117,38 @@ impl KafkaCluster {
         client: &Client,
         source: &SourceName,
     ) -> Result<Option<Progress>, PublishError> {
+        Ok(self.read_stored(client, source).await?.map(|stored| stored.progress))
+    }
+
+    /// As [`read_progress`](Self::read_progress), with the record's topic and headers.
+    pub(crate) async fn read_stored(
+        &self,
+        client: &Client,
+        source: &SourceName,
+    ) -> Result<Option<Stored>, PublishError> {
         let topic = self.config.kafka.progress_topic(source);
         let exists = progress_topic::exists(&client.admin(), &topic).await.map_err(of_admin)?;
-        Ok(progress_topic::find(client, source, &topic, exists).await?.map(|stored| stored.progress))
+        progress_topic::find(client, source, &topic, exists).await
+    }
+
+    /// Fences the producer of a replaced database system, and moves its progress to the topic of `source`.
+    pub(crate) async fn inherit(
+        &self,
+        client: &Client,
+        former: &SourceName,
+        source: &SourceName,
+    ) -> Result<(), PublishError> {
+        // The new names come first, because the ACLs may not allow them.
+        let topic = self.config.kafka.progress_topic(source);
+        progress_topic::ensure(&client.admin(), &topic, &self.config.topic_creation).await?;
+        let producer = epoch::take_id(self, client, source).await?;
+        epoch::take_id(self, client, former).await?;
+        match self.read_stored(client, former).await? {
+            Some(stored) if stored.topic != topic => {
+                transactional::move_progress(&producer, &stored, &topic, &source.slot.clone().into()).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The settings of the connector's transactions.
@@ -143,7 +175,8 @@ impl KafkaCluster {
     fn producer_config(&self) -> ProducerConfig {
         let buffer_memory = self.config.record_bytes_max();
         let keeps_partitions = self.config.on_partitions_changed == OnPartitionsChanged::Stop;
-        ProducerConfig { buffer_memory, keeps_partitions, ..ProducerConfig::default() }
+        let compression = self.config.kafka.compression;
+        ProducerConfig { buffer_memory, keeps_partitions, compression, ..ProducerConfig::default() }
     }
 }
 
@@ -168,8 +201,8 @@ impl Cluster for KafkaCluster {
                 }
             }
         };
-        let (mark, dead_letter_topic) = (self.config.status.mark().clone(), self.config.dead_letter_topic.clone());
-        Ok(KafkaPublisher { client, topics, producer, mark, dead_letter_topic })
+        let (status, dead_letter_topic) = (self.config.status.clone(), self.config.dead_letter_topic.clone());
+        Ok(KafkaPublisher { client, topics, producer, status, dead_letter_topic })
     }
 
     fn note_failure(&self, error: &PublishError) {
@@ -254,7 +287,7 @@ impl Publisher for KafkaPublisher {
             && let Some(position) =
                 letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())
         {
-            self.mark.add_letter(position);
+            self.status.mark().add_letter(position);
         }
         let (bytes, record) = (event.size(), record(event));
         let handle = match &mut self.producer {
@@ -276,7 +309,10 @@ impl Publisher for KafkaPublisher {
             KafkaProducer::Idempotent(_) => Ok(KafkaOutcome::Acknowledged),
             KafkaProducer::Transactional(transactions) => {
                 let mut headers = self.topics.progress_headers();
-                headers.extend(self.mark.header());
+                headers.extend(self.status.mark().header());
+                headers.extend(self.status.gap().header());
+                headers.push(self.status.keys().lock().header());
+                headers.extend(self.status.anchor().header(progress));
                 let (outcome, pending) = transactions.commit(progress, headers).await?;
                 Ok(KafkaOutcome::Transaction(outcome, pending))
             }

@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::config::OnPartitionsChanged;
 
-const HEADER_PREFIX: &str = "partitions:";
+pub(super) const HEADER_PREFIX: &str = "partitions:";
 const IDS_HEADER: &str = "topic-ids";
 /// Topics that are remembered.
 const TOPICS_MAX: usize = 10_000;

@@ -38,10 +38,10 @@ enum ProgressTopicError {
 }
 
 /// The last committed progress record of a source.
-pub(super) struct Stored {
+pub(crate) struct Stored {
     pub(super) topic: String,
-    pub(super) progress: Progress,
-    pub(super) headers: Vec<Header>,
+    pub(crate) progress: Progress,
+    pub(crate) headers: Vec<Header>,
 }
 
 /// Finds the progress of `source` in `configured`, which exists if `exists`, or else under any other prefix.

@@ -28,7 +28,7 @@ impl TopicRules {
         if self.is_compacted && event.key.is_none() {
             return Some(format!("the record has no key, but the compacted topic {topic} requires one"));
         }
-        // The connector does not compress: a batch is larger than what it holds.
+        // Compression is not counted, so the limit does not depend on the content.
         let parts = [&event.key, &event.value].into_iter().chain(event.headers.iter().map(|header| &header.value));
         let bytes: usize = parts.flatten().map(bytes::Bytes::len).sum();
         let limit = self.batch_bytes_max.filter(|limit| bytes > *limit)?;

@@ -12,7 +12,6 @@ use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
 use super::{CREATE_TIMEOUT, progress_topic, recreated};
 use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
-use crate::progress::SourceName;
 use crate::publish::PublishError;
 use crate::router::OutboxEvent;
 
@@ -25,9 +24,12 @@ const LOOK_PAUSE: Duration = Duration::from_millis(10);
 /// Makes topics, and knows what they take.
 pub(super) struct Topics {
     admin: Admin,
+    owner: Header,
     creation: TopicCreation,
     /// The dead-letter topic, if `outbox.retention.ms` relies on its letters not expiring.
     permanent: Option<String>,
+    /// The dead-letter topic of an outbox.
+    letters: Option<String>,
     rules: BTreeMap<Arc<str>, TopicRules>,
     partition_counts: Arc<Mutex<PartitionCounts>>,
     on_partitions_changed: OnPartitionsChanged,
@@ -42,8 +44,10 @@ impl Topics {
     pub(super) fn new(admin: Admin, config: &ConnectorConfig, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
         Topics {
             admin,
+            owner: super::predecessor::owner(config).header(),
             creation: config.topic_creation.clone(),
             permanent: config.kafka.outbox_retention.map(|_| config.dead_letter_topic.clone()),
+            letters: (!config.capture.is_enabled()).then(|| config.dead_letter_topic.clone()),
             rules: BTreeMap::new(),
             partition_counts,
             on_partitions_changed: config.on_partitions_changed,
@@ -59,7 +63,13 @@ impl Topics {
     /// # Errors
     /// [`PublishError`].
     pub(super) async fn ensure(&self, topic: &str) -> Result<u128, PublishError> {
-        let is_new = self.create(self.wanted(topic)).await?;
+        let (mut lasting, mut is_new) = (self.wanted(topic), false);
+        // Letters do not expire unless the user says so, or the cluster refuses that.
+        if self.letters.as_deref() == Some(topic) && !lasting.configs.iter().any(|(name, _)| name == "retention.ms") {
+            lasting.configs.push(("retention.ms".to_owned(), "-1".to_owned()));
+            is_new = self.create(lasting).await.unwrap_or(false);
+        }
+        is_new = is_new || self.create(self.wanted(topic)).await?;
         self.identify(topic, is_new, [self.wanted(topic)]).await
     }
 
@@ -126,7 +136,9 @@ impl Topics {
 
     /// What a progress record is to say of the topics.
     pub(super) fn progress_headers(&self) -> Vec<Header> {
-        self.partition_counts.lock().headers()
+        let mut headers = self.partition_counts.lock().headers();
+        headers.push(self.owner.clone());
+        headers
     }
 
     /// Goes by what the last progress record says of the topics: another connector may have written it.
@@ -156,15 +168,6 @@ impl Topics {
         let ids = self.admin.topic_ids(&topics).await.map_err(of_admin)?;
         let known = self.partition_counts.lock();
         Ok(topics.iter().zip(ids).any(|(topic, id)| id.and_then(|id| known.has_id(topic, id.as_u128())) == Some(true)))
-    }
-
-    /// Another database system that has a progress topic under the name of `source`'s slot.
-    ///
-    /// # Errors
-    /// [`PublishError`].
-    pub(super) async fn other_system(&self, source: &SourceName) -> Result<Option<String>, PublishError> {
-        let topics = self.admin.list_topics().await.map_err(of_admin)?;
-        Ok(topics.iter().find_map(|topic| progress_topic::other_system(&topic.name, source)).map(str::to_owned))
     }
 
     /// Why its topic will refuse this event. Remembered rules only ever let one pass: they may have been eased since.

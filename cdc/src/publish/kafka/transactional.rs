@@ -78,6 +78,7 @@ impl Transactions {
         {
             let mut headers = with_commit_time(topics.progress_headers(), commit_time);
             headers.extend(cluster.config.status.mark().header());
+            headers.extend(cluster.config.status.gap().header());
             let record = progress_record(topic.as_str().into(), &key, value, headers);
             commit_alone(&producer, vec![record]).await?;
             tracing::warn!(topic, "the progress record was deleted; restored it from memory");
@@ -92,7 +93,14 @@ impl Transactions {
         let headers = headers.unwrap_or_default();
         topics.resume(&headers);
         cluster.config.status.mark().resume(&headers);
-        let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
+        cluster.config.status.gap().resume(&headers);
+        cluster.config.status.keys().lock().resume(&headers);
+        cluster.config.status.anchor().set(progress::anchor::Anchor::of(&headers));
+        let other_system = if progress.is_none() {
+            Box::pin(super::predecessor::find(client, &cluster.config, source)).await?
+        } else {
+            None
+        };
         Ok(Transactions {
             client: client.clone(),
             timer: CommitTimer::new(producer.completed_transactions(), client.throttle_time()),
@@ -248,6 +256,18 @@ fn with_commit_time(mut headers: Vec<Header>, micros: Option<i64>) -> Vec<Header
     headers
 }
 
+impl Stored {
+    /// The commit time of the last published row.
+    pub(crate) fn commit_time_ms(&self) -> Option<i64> {
+        commit_time_of(&self.headers).map(|micros| micros / 1000)
+    }
+
+    /// The topics to which the connector has published records with keys.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
+        self.headers.iter().filter_map(|header| header.key.strip_prefix(super::partition_counts::HEADER_PREFIX))
+    }
+}
+
 fn commit_time_of(headers: &[Header]) -> Option<i64> {
     let header = headers.iter().find(|header| &*header.key == COMMIT_TIME_HEADER)?;
     str::from_utf8(header.value.as_deref()?).ok()?.parse().ok()
@@ -272,7 +292,7 @@ async fn commit_alone(producer: &TransactionalProducer, records: Vec<ProducerRec
 }
 
 /// Copies the progress to `topic` and marks the old topic as stale, in one transaction.
-async fn move_progress(
+pub(super) async fn move_progress(
     producer: &TransactionalProducer,
     stored: &Stored,
     topic: &str,
@@ -285,7 +305,11 @@ async fn move_progress(
     ];
     match commit_alone(producer, records).await {
         Ok(()) => {
-            tracing::info!(from, to = topic, "progress.topic.prefix has changed; moved the progress to the new topic");
+            tracing::info!(
+                from,
+                to = topic,
+                "progress.topic.prefix or the database system has changed; moved the progress to the new topic"
+            );
             Ok(())
         }
         Err(error @ PublishError::Unavailable(_)) => Err(error),

@@ -27,7 +27,7 @@ pub(super) enum Shape<'a> {
     /// A null that `optional_bytes` keeps.
     Null,
     /// A boolean, a number or a string.
-    Plain,
+    Plain(Type),
     Array(Box<ArrayShape<'a>>),
     Object(Box<ObjectShape<'a>>),
 }
@@ -45,7 +45,7 @@ pub(super) struct ObjectShape<'a> {
 
 /// The types that one array must not mix.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Type {
+pub(super) enum Type {
     Null,
     Boolean,
     Integer32,
@@ -54,6 +54,23 @@ enum Type {
     String,
     Array,
     Object,
+}
+
+impl Type {
+    /// The name of a plain type in a schema.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Type::Boolean => "boolean",
+            Type::Integer32 => "int32",
+            Type::Integer64 => "int64",
+            Type::Double => "double",
+            _ => "string",
+        }
+    }
+}
+
+fn plain<'a>(kind: Type) -> (Type, Shape<'a>) {
+    (kind, Shape::Plain(kind))
 }
 
 /// Validates `text` and returns its schema, or `None` if Debezium has none for it.
@@ -78,6 +95,11 @@ impl<'a> Shape<'a> {
             }
             (Shape::Array(array), Shape::Array(other)) => array.items.merge(other.items)?,
             (shape @ Shape::Null, other) => *shape = other,
+            // A reader of the schema would truncate the wider number.
+            (
+                Shape::Plain(kind @ (Type::Integer32 | Type::Integer64)),
+                Shape::Plain(wider @ (Type::Integer64 | Type::Double)),
+            ) => *kind = wider,
             _ => {}
         }
         Ok(())
@@ -139,23 +161,23 @@ impl<'a> Visitor<'a> for Inference<'a> {
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<Self::Value, E> {
-        Ok((Type::Boolean, Shape::Plain))
+        Ok(plain(Type::Boolean))
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<Self::Value, E> {
-        Ok((if i32::try_from(number).is_ok() { Type::Integer32 } else { Type::Integer64 }, Shape::Plain))
+        Ok(plain(if i32::try_from(number).is_ok() { Type::Integer32 } else { Type::Integer64 }))
     }
 
     fn visit_u64<E: serde::de::Error>(self, number: u64) -> Result<Self::Value, E> {
-        i64::try_from(number).map_or(Ok((Type::Double, Shape::Plain)), |number| self.visit_i64(number))
+        i64::try_from(number).map_or(Ok(plain(Type::Double)), |number| self.visit_i64(number))
     }
 
     fn visit_f64<E>(self, _: f64) -> Result<Self::Value, E> {
-        Ok((Type::Double, Shape::Plain))
+        Ok(plain(Type::Double))
     }
 
     fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
-        Ok((Type::String, Shape::Plain))
+        Ok(plain(Type::String))
     }
 
     fn visit_seq<A: SeqAccess<'a>>(self, mut items: A) -> Result<Self::Value, A::Error> {

@@ -107,7 +107,7 @@ impl<'de> Visitor<'de> for Writer<'_, '_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let whole = Shape::Plain;
+        let whole = Shape::Unsupported;
         let shape = if let Shape::Array(array) = self.shape { &array.items } else { &whole };
         self.output.push("[")?;
         while items.next_element_seed(Writer { output: &mut *self.output, shape })?.is_some() {
@@ -129,7 +129,7 @@ impl<'de> Visitor<'de> for Writer<'_, '_, '_> {
             }
         } else {
             for (name, value) in &values {
-                self.output.push_member(name, Some(value), &Shape::Plain)?;
+                self.output.push_member(name, Some(value), &Shape::Unsupported)?;
             }
         }
         self.output.close("}")

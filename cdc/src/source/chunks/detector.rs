@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::Reader;
 use crate::capture::snapshot::{Cause, Failure, Snapshotter};
-use crate::capture::{Capture, Fingerprint, Probe, Table, Verdict, describe};
+use crate::capture::{Capture, Fingerprint, Layout, Probe, Table, Verdict, describe};
 use crate::catalog::CapturedTable;
 use crate::config::ConnectorConfig;
 use crate::postgres::PostgresUrl;
@@ -50,24 +50,32 @@ impl Detector {
         !self.doubts.is_empty()
     }
 
+    pub(super) fn layout(&self, table: &CapturedTable) -> Option<Layout> {
+        self.capture.layout(&Table { name: &table.name, relation: &describe(table), details: &table.details }).ok()
+    }
+
     /// Takes a table's new description.
     pub(super) fn check(&mut self, table: Arc<CapturedTable>, snapshotter: &mut Snapshotter) {
         let (oid, state) = (table.details.oid, snapshotter.state());
-        self.doubts.retain(|doubt| doubt.table.details.oid != oid);
+        let undecided = self.doubts.iter().position(|doubt| doubt.table.details.oid == oid);
+        let undecided = undecided.and_then(|index| self.doubts.remove(index));
         // A table without a layout is about to be left out.
-        let Ok(layout) =
-            self.capture.layout(&Table { name: &table.name, relation: &describe(&table), details: &table.details })
-        else {
-            return;
-        };
+        let Some(layout) = self.layout(&table) else { return };
         let fingerprint = Fingerprint::new(&table, &layout);
-        match state.fingerprint(oid).map(|stored| stored.compare(&table, &layout, state.horizon())) {
-            Some(Verdict::TrustedIf(probes)) if !probes.is_empty() => {
-                self.doubts.push_back(Doubt { table, fingerprint, probes, attempts: 0 })
-            }
-            Some(Verdict::Stale(cause)) => conclude(oid, fingerprint, Some(cause), snapshotter),
-            _ => conclude(oid, fingerprint, None, snapshotter),
+        let verdict = state.fingerprint(oid).map(|stored| stored.compare(&table, &layout, state.horizon()));
+        let Verdict { mut causes, is_rekeyed, probes } = verdict.unwrap_or_default();
+        // Changes were published under that description, and the stored fingerprint misses what has come and gone since.
+        if let Some(doubt) = undecided {
+            causes.extend(doubt.fingerprint.compare(&table, &layout, state.horizon()).causes);
         }
+        causes.into_iter().for_each(|cause| snapshotter.mark_stale(oid, cause));
+        if is_rekeyed {
+            snapshotter.mark_rekeyed(oid);
+        }
+        if probes.is_empty() {
+            return conclude(oid, fingerprint, None, snapshotter);
+        }
+        self.doubts.push_back(Doubt { table, fingerprint, probes, attempts: 0 });
     }
 
     /// Starts the next probes, and waits for their result. It is cancel safe, and returns `None` if there are none.
@@ -99,5 +107,56 @@ fn conclude(oid: u32, fingerprint: Fingerprint, cause: Option<Cause>, snapshotte
     if snapshotter.tables().contains_key(&oid) {
         snapshotter.set_fingerprint(oid, Fingerprint::with_topic(fingerprint, snapshotter.state().topic(oid)));
         cause.into_iter().for_each(|cause| snapshotter.mark_stale(oid, cause));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::capture::snapshot::State;
+    use crate::catalog::{ColumnDetails, Storage, StoredRelation, TableDetails};
+    use crate::postgres::pgoutput::Column;
+
+    const OID: u32 = 7;
+
+    fn partitioned(partitions: &[u32]) -> CapturedTable {
+        let id = ColumnDetails { name: "id".to_owned(), number: 1, type_id: 23, ..ColumnDetails::default() };
+        let details = TableDetails::named(OID, "events".parse().unwrap());
+        let attached = partitions.iter().map(|&oid| StoredRelation { oid, file: oid, ..StoredRelation::default() });
+        let relations =
+            [StoredRelation { oid: OID, ..StoredRelation::default() }].into_iter().chain(attached).collect();
+        CapturedTable {
+            name: details.name.clone(),
+            details: Arc::new(TableDetails { primary_key: vec!["id".to_owned()], columns: vec![id], ..details }),
+            is_partitioned: true,
+            partitions: partitions.to_vec(),
+            secret_columns: Vec::new(),
+            excluded_columns: Vec::new(),
+            columns: vec![Column { name: "id".to_owned(), type_id: 23, type_modifier: -1 }],
+            row_filter: "true".to_owned(),
+            publication_entry: 1,
+            storage: Arc::new(Storage { relations, ..Storage::default() }),
+        }
+    }
+
+    /// The cause for which the table is stale after these lists of partitions, while no probe has finished.
+    fn cause_after(descriptions: &[&[u32]]) -> Option<Cause> {
+        let config = ConnectorConfig::new("postgresql://shop@localhost/shop".parse().unwrap(), Vec::new());
+        let mut snapshotter = Snapshotter::new(&config.capture.snapshot, State::new(), true);
+        let mut detector = Detector::new(&config, &config.postgres);
+        for partitions in descriptions {
+            for table in snapshotter.set_tables(&[partitioned(partitions)], &BTreeSet::new()) {
+                detector.check(table, &mut snapshotter);
+            }
+        }
+        snapshotter.state().stale().get(&OID).map(|stale| stale.0)
+    }
+
+    #[test]
+    fn a_partition_that_is_dropped_before_its_probe_makes_the_table_stale() {
+        assert_eq!(cause_after(&[&[8], &[8, 9], &[8, 9, 10]]), None);
+        assert_eq!(cause_after(&[&[8], &[8, 9], &[8]]), Some(Cause::PartitionRemoved));
     }
 }

@@ -4,24 +4,26 @@
 mod detector;
 mod query;
 mod reader;
+mod room;
 pub(crate) mod sweep;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use pillion_client::Client;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ReplicationError;
 pub(crate) use crate::capture::snapshot::{Chunk, NO_KEY};
-use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Read, Request, Snapshotter, State};
+use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Request, Snapshotter, State};
 use crate::catalog::CapturedTable;
 use crate::config::ConnectorConfig;
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::status::{StaleState, Staleness, TableSnapshotState};
 use detector::Detector;
-use reader::{Outcome, START, WATERMARK_PREFIX};
+use reader::{Order, Outcome, START, WATERMARK_PREFIX};
 pub(crate) use reader::{Reader, emit_statement};
 
 /// Dropping it ends the reading task and closes its connection.
@@ -29,10 +31,11 @@ pub(crate) struct Snapshots {
     config: ConnectorConfig,
     snapshotter: Snapshotter,
     detector: Detector,
+    client: Option<Client>,
     started: Instant,
     /// The start of this session's watermarks, which end with the read's id.
     nonce: String,
-    reads: mpsc::Sender<Read>,
+    reads: mpsc::Sender<Order>,
     outcomes: mpsc::Receiver<Outcome>,
     /// The read that the task is working on.
     reading: Option<u64>,
@@ -44,6 +47,7 @@ impl Snapshots {
     pub(crate) fn start(
         config: &ConnectorConfig,
         url: &PostgresUrl,
+        client: Option<Client>,
         state: Option<&str>,
         is_taken_over: bool,
     ) -> Result<Snapshots, ReplicationError> {
@@ -61,10 +65,10 @@ impl Snapshots {
             Snapshotter::new(options, stored.unwrap_or_else(State::new).for_topics(&config.capture), is_taken_over);
         let nonce = format!("{:032x}:", rand::random::<u128>());
         let ((reads, orders), (results, outcomes)) = (mpsc::channel(1), mpsc::channel(2));
-        let mut task = JoinSet::new();
+        let (mut task, reading) = (JoinSet::new(), None);
         task.spawn(Reader::new(config, url, options.chunk_rows_max).run(nonce.clone(), orders, results));
         let (detector, config, started) = (Detector::new(config, url), config.clone(), Instant::now());
-        Ok(Snapshots { config, snapshotter, detector, started, nonce, reads, outcomes, reading: None, _task: task })
+        Ok(Snapshots { config, snapshotter, detector, client, started, nonce, reads, outcomes, reading, _task: task })
     }
 
     pub(crate) fn snapshotter(&self) -> &Snapshotter {
@@ -159,12 +163,17 @@ impl Snapshots {
     }
 
     fn start_read(&mut self) {
+        self.snapshotter.set_time(self.started.elapsed());
         if self.reading.is_none()
-            && let Ok(room) = self.reads.try_reserve()
+            && let Ok(permit) = self.reads.try_reserve()
             && let Some(read) = self.snapshotter.next_read(self.started.elapsed())
         {
             self.reading = Some(read.id);
-            room.send(read);
+            let layout = if read.needs_room { self.detector.layout(&read.table) } else { None };
+            permit.send((
+                read,
+                self.client.as_ref().zip(layout).map(|(client, layout)| room::Room::new(client, &layout)),
+            ));
         }
     }
 

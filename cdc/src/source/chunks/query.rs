@@ -75,6 +75,18 @@ pub(super) fn size(oid: u32) -> String {
     )
 }
 
+/// Estimates the number of rows and the bytes of their texts, from about 16 MiB of a table that has `bytes`.
+pub(super) fn sample(table: &CapturedTable, bytes: u64) -> String {
+    let columns = table.columns.iter().filter(|column| !table.excluded_columns.contains(&column.name));
+    let (columns, factor) = (list(columns.map(|column| identifier(&column.name))), 1 + (bytes >> 24));
+    format!(
+        "select count(*) * {factor}, sum(octet_length(row({columns})::text)) * {factor}
+        from {} tablesample system (100.0 / {factor}) where ({})",
+        relation(table),
+        table.row_filter
+    )
+}
+
 /// Returns whether the relation `oid` has no pages, and its partition constraint.
 pub(super) fn describe_partition(oid: u32) -> String {
     format!("select pg_relation_size({oid}) = 0, coalesce(pg_get_partition_constraintdef({oid}), 'true')")

@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::query::{self, KeyColumn};
+use super::room::Room;
 use crate::capture::CaptureOptions;
 use crate::capture::Probe;
 use crate::capture::snapshot::{
@@ -33,6 +34,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A read, and the room that its table has to fit into.
+pub(super) type Order = (Read, Option<Room>);
 /// A read's id and result. Rows are followed by a failure if their watermark could not be committed.
 pub(super) type Outcome = (u64, Result<Rows, Failure>);
 
@@ -77,9 +80,14 @@ impl Reader {
         }
     }
 
-    pub(super) async fn run(mut self, nonce: String, mut reads: mpsc::Receiver<Read>, outcomes: mpsc::Sender<Outcome>) {
+    pub(super) async fn run(
+        mut self,
+        nonce: String,
+        mut reads: mpsc::Receiver<Order>,
+        outcomes: mpsc::Sender<Outcome>,
+    ) {
         loop {
-            let read = match timeout(IDLE_TIMEOUT, reads.recv()).await {
+            let (read, room) = match timeout(IDLE_TIMEOUT, reads.recv()).await {
                 Ok(Some(read)) => read,
                 Ok(None) => return,
                 Err(_) => {
@@ -88,6 +96,9 @@ impl Reader {
                 }
             };
             let work = async {
+                if (room.is_some() || read.table_bytes_max.is_some()) && !self.fits(&read, room).await? {
+                    return Err(Failure::TooLarge);
+                }
                 if read.marks_start {
                     self.mark(&format!("{nonce}{START}{}", read.id)).await?;
                 }
@@ -138,11 +149,11 @@ impl Reader {
         horizon: u32,
     ) -> Result<Option<Probe>, Failure> {
         for probe in probes {
-            let (Probe::IsEmpty(oid) | Probe::HasOldRow(oid)) = *probe;
+            let (Probe::IsEmpty(oid) | Probe::HasOldRow(oid, _)) = *probe;
             let partition = self.rows(&query::describe_partition(oid)).await?.pop().unwrap_or_default();
             let holds = match probe {
                 Probe::IsEmpty(_) => text(&partition, 0) == "t",
-                Probe::HasOldRow(_) => {
+                Probe::HasOldRow(..) => {
                     !self.rows(&query::old_row(table, oid, &text(&partition, 1), horizon)).await?.is_empty()
                 }
             };
@@ -153,18 +164,23 @@ impl Reader {
         Ok(None)
     }
 
+    async fn fits(&mut self, read: &Read, room: Option<Room>) -> Result<bool, Failure> {
+        let number =
+            |rows: &[Vec<Cell>], index| rows.first().and_then(|row| text(row, index).parse().ok()).unwrap_or(0);
+        let bytes: u64 = number(&self.rows(&query::size(read.table.details.oid)).await?, 0);
+        if read.table_bytes_max.is_some_and(|limit| bytes > limit) {
+            return Ok(false);
+        }
+        let Some(room) = room else { return Ok(true) };
+        let sample = self.rows(&query::sample(&read.table, bytes)).await?;
+        Ok(room
+            .fits(number(&sample, 0), number(&sample, 1).max(bytes), read.table_bytes_max.map(|limit| limit / 16))
+            .await)
+    }
+
     /// Reads one chunk in one short transaction.
     pub(crate) async fn read(&mut self, read: &Read) -> Result<Rows, Failure> {
         let oid = read.table.details.oid;
-        if let Some(limit) = read.table_bytes_max
-            && self
-                .rows(&query::size(oid))
-                .await?
-                .iter()
-                .any(|row| text(row, 0).parse().is_ok_and(|bytes: u64| bytes > limit))
-        {
-            return Err(Failure::TooLarge);
-        }
         let mut connection = self.connect().await?;
         match read.wait {
             Wait::Nothing => {}
@@ -277,8 +293,8 @@ fn invalid_key(error: WalsenderError) -> Failure {
 impl From<WalsenderError> for Failure {
     fn from(error: WalsenderError) -> Failure {
         Failure::Other(match error.sql_state() {
-            // The table or its schema was renamed or dropped.
-            "42P01" | "3F000" => return Failure::TableChanged,
+            // The table, its schema or a column was renamed or dropped.
+            "42P01" | "3F000" | "42703" => return Failure::TableChanged,
             "55P03" => return Failure::Locked,
             "42501" => format!("{error}. The role needs SELECT on the table and EXECUTE on pg_logical_emit_message"),
             // The message of a data exception may quote a value.

@@ -1,4 +1,5 @@
 //! Finds the keys that a resynchronization has to delete: those whose last record predates its snapshot.
+//! If it has published no rows, the keys that the table has are read instead.
 //!
 //! ```text
 //!  topic ─▶ sorted by key ─▶ out-of-date records ─▶ sorted by offset ─▶ topic, for their keys ─▶ batches, each with a watermark
@@ -11,6 +12,7 @@
 //! state needs neither keys nor offsets.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use pillion_client::{Client, ConsumedRecord};
@@ -18,9 +20,11 @@ use pillion_trace_context::causes;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Reader;
-use crate::capture::snapshot::{Failure, Hold};
-use crate::capture::stored::{Content, KeyForm, Origin, commit_lsn};
+use super::room::Room;
+use crate::capture::snapshot::{Failure, Hold, Notes, Read, Wait, Work};
+use crate::capture::stored::{Content, Origin, commit_lsn};
 use crate::capture::{Layout, StaleKey};
+use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::publish::KafkaCluster;
@@ -29,6 +33,10 @@ use crate::readback::{Entry, Extent, Keyed, ReadError, Sorted, Sorter, TopicRead
 /// The limits of one batch.
 const KEYS_MAX: usize = 1000;
 const KEY_BYTES_MAX: usize = 256 << 10;
+const WRITERS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Partitions and offsets.
+type Positions = Sorted<(i32, i64)>;
 
 /// The input of a sweep.
 pub(crate) struct Order {
@@ -40,11 +48,19 @@ pub(crate) struct Order {
     pub(crate) since: Lsn,
     /// Whether another selected table has the same topic.
     pub(crate) is_shared: bool,
+    /// The table, if its rows were not published again.
+    pub(crate) unpublished: Option<Arc<CapturedTable>>,
+    pub(crate) notes: Notes,
+    pub(crate) is_requested: bool,
+    /// The reason for which no key may be deleted.
+    pub(crate) hold: Option<Hold>,
 }
 
 /// What a sweep hands over at one of its watermarks.
 pub(crate) enum Swept {
     Keys(Vec<StaleKey>),
+    /// The topic has lost records, but it is compacted now and has every row again.
+    Refilled,
     /// With the reason for which deletes may be missing, if there is one.
     End(Option<Hold>),
 }
@@ -120,7 +136,7 @@ impl From<Failure> for Error {
 /// What a record means for its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Status {
-    /// It was published since the snapshot started.
+    /// It was published since the snapshot started, or stands for a row of the table.
     Current,
     Deleted,
     /// It shows a row, and predates the snapshot.
@@ -151,6 +167,7 @@ struct Classifier<'a> {
     current: std::ops::RangeInclusive<Lsn>,
     /// Whether the connector stores its progress, so that two servers cannot use one slot name by accident.
     has_progress: bool,
+    rekeyed_at: Option<Lsn>,
     partition: i32,
     /// Whether the partition has had a record that is certainly ours, and the last commit among those that may be.
     has_own: bool,
@@ -186,7 +203,7 @@ impl Classifier<'_> {
         match self.layout.content(Some(value)) {
             Content::Deleted => Status::Deleted,
             _ if is_foreign => Status::Foreign,
-            _ if self.layout.key_form(key) == KeyForm::Reencoded => Status::OldEncoding,
+            _ if commit < self.rekeyed_at || self.layout.key_values(key).is_none() => Status::OldEncoding,
             _ => Status::Old,
         }
     }
@@ -213,7 +230,7 @@ impl Sweeper {
 
     async fn sweep(&mut self, client: &Client) -> Result<Option<Hold>, Error> {
         let layout = Arc::clone(&self.order.layout);
-        let (topic, mut records) = (&**layout.topic(), Sorter::new());
+        let (topic, mut records) = (&**layout.topic(), self.live_keys().await?);
         let extent = match Extent::of(client, topic).await {
             // A table that has never had a row has no topic.
             Err(error) if is_unknown(&error) => return Ok(None),
@@ -224,6 +241,7 @@ impl Sweeper {
             layout: &layout,
             current,
             has_progress: self.order.config.delivery == Delivery::ExactlyOnce,
+            rekeyed_at: self.order.notes.rekeyed_at.map(Lsn::new),
             partition: -1,
             has_own: false,
             last_similar: None,
@@ -241,12 +259,24 @@ impl Sweeper {
                 })?;
             }
         }
-        let mut is_truncated = extent.truncated().next().is_some() || reader.is_overtaken();
+        let (room, mut is_truncated) = (Room::new(client, &layout), reader.is_overtaken());
         drop(reader);
-        let mut old = match self.old_records(records.finish()?, classifier.is_interleaved)? {
-            Ok(old) => old,
-            Err(hold) => return Ok(Some(hold)),
-        };
+        let (mut old, hold) = self.old_records(records.finish()?, classifier.is_interleaved)?;
+        let Order { notes, is_requested, hold: forbidden, .. } = self.order;
+        if hold == Some(Hold::OtherSource) {
+            return Ok(hold);
+        }
+        if old.total() > 0 && (forbidden.is_some() || !is_requested && !room.fits(old.total(), 0, None).await) {
+            return Ok(forbidden.or(Some(Hold::Size)));
+        }
+        if extent.truncated().next().is_some() {
+            let is_compacted = room.topic_setting("cleanup.policy").await.is_some_and(|policy| policy == "compact");
+            if is_compacted && (is_requested || notes.was_refilled) {
+                self.hand_over(Swept::Refilled).await?;
+            } else {
+                is_truncated |= old.total() > 0 || notes.work != Some(Work::Checked);
+            }
+        }
         // Only the partitions with old records are read again, from the first of them.
         while let Some(&(partition, start)) = old.peek() {
             let end = extent.0.iter().find(|(other, _)| *other == partition).map_or(0, |(_, range)| range.end);
@@ -254,15 +284,29 @@ impl Sweeper {
             self.hand_over_keys(&mut reader, partition, &mut old).await?;
             is_truncated |= reader.is_overtaken();
         }
-        Ok(is_truncated.then_some(Hold::Retention))
+        Ok(hold.or(is_truncated.then_some(Hold::Retention)))
     }
 
-    /// The positions of the last records whose rows no longer exist, or the reason for which none may be deleted.
+    /// The first read waits for the table's writers, so a row that the reads miss was created after the sweep started.
+    async fn live_keys(&mut self) -> Result<Sorter<Keyed<Status>>, Error> {
+        let mut keys = Sorter::new();
+        let mut next = self.order.unpublished.clone().map(|table| Read::first(table, Wait::Writers(WRITERS_TIMEOUT)));
+        while let Some(read) = next {
+            let chunk = self.reader.read(&read).await?;
+            for key in chunk.rows.iter().filter_map(|row| self.order.layout.key_of(row)) {
+                keys.push(Keyed { key: key_hash(&key), partition: -1, offset: 0, summary: Status::Current })?;
+            }
+            next = read.after(chunk);
+        }
+        Ok(keys)
+    }
+
+    /// The positions of the last records whose rows no longer exist, and the reason for which deletes are missing.
     fn old_records(
         &self,
         mut records: Sorted<Keyed<Status>>,
         is_interleaved: bool,
-    ) -> Result<Result<Sorted<(i32, i64)>, Hold>, Error> {
+    ) -> Result<(Positions, Option<Hold>), Error> {
         let (mut old, mut has_foreign, mut has_old_encoding) = (Sorter::new(), false, false);
         while let last = next_key(&mut records)?
             && !last.is_empty()
@@ -270,20 +314,18 @@ impl Sweeper {
         {
             has_foreign |= last.iter().any(|record| record.summary == Status::Foreign);
             if last.iter().all(|record| record.summary != Status::Current) {
-                for record in last.iter().filter(|record| matches!(record.summary, Status::Old | Status::OldEncoding)) {
-                    has_old_encoding |= record.summary == Status::OldEncoding;
+                has_old_encoding |= last.iter().any(|record| record.summary == Status::OldEncoding);
+                for record in last.iter().filter(|record| record.summary == Status::Old) {
                     old.push((record.partition, record.offset))?;
                 }
             }
         }
         let (old, is_shared) = (old.finish()?, self.order.is_shared);
-        Ok(if (has_foreign && !is_shared) || (old.total() > 0 && (is_shared || is_interleaved)) {
-            Err(Hold::OtherSource)
-        } else if has_old_encoding {
-            Err(Hold::Encoding)
-        } else {
-            Ok(old)
-        })
+        let has_old = has_old_encoding || old.total() > 0;
+        if (has_foreign && !is_shared) || (has_old && (is_shared || is_interleaved)) {
+            return Ok((old, Some(Hold::OtherSource)));
+        }
+        Ok((old, has_old_encoding.then_some(Hold::Encoding)))
     }
 
     /// Takes all of the partition's positions from `old`. A record that compaction has removed meanwhile had a successor.
@@ -291,7 +333,7 @@ impl Sweeper {
         &mut self,
         reader: &mut TopicReader<'_>,
         partition: i32,
-        old: &mut Sorted<(i32, i64)>,
+        old: &mut Positions,
     ) -> Result<(), Error> {
         let (mut keys, mut bytes) = (Vec::new(), 0);
         while old.peek().is_some_and(|next| next.0 == partition)
@@ -302,9 +344,10 @@ impl Sweeper {
                 let Some(key) = old.next_if(|next| *next == (partition, record.offset))?.and(record.key) else {
                     continue;
                 };
+                let Some(values) = self.order.layout.key_values(&key) else { continue };
                 bytes += key.len();
                 // A slice would keep the whole fetch in memory.
-                keys.push(StaleKey { bytes: Bytes::copy_from_slice(&key), partition });
+                keys.push(StaleKey { bytes: Bytes::copy_from_slice(&key), values, partition });
                 if keys.len() >= KEYS_MAX || bytes >= KEY_BYTES_MAX {
                     bytes = 0;
                     self.hand_over(Swept::Keys(std::mem::take(&mut keys))).await?;

@@ -12,7 +12,7 @@ use crate::postgres::{Lsn, ask};
 use crate::source::stored::TransactionIds;
 use crate::source::{ReplicationError, ReplicationEvent};
 
-const FIX: &str = "so it is unknown which rows are published. Start once with --adopt-slot (adopt.slot=true) to count the uncertain rows as published, then run `pillion outbox audit --repair` to publish those that are missing. Or start once with --accept-timeline (accept.timeline=true) to publish every row in the table again";
+const FIX: &str = "so it is unknown which rows are published. Run `pillion recover`, which publishes those that the topics lack. (A start with --adopt-slot or adopt.slot=true skips the uncertain rows, and one with --accept-timeline or accept.timeline=true publishes the whole table again.)";
 
 /// Why the progress record cannot be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -35,14 +35,14 @@ impl Poller {
         let look = self.look_with(None).await?;
         let (window, end) = match &resumed.state {
             Some(text) => {
-                let window = Window::parse(text).map_err(|error| refused(error.to_string()))?;
+                let window = stored_window(text)?;
                 let end = resumed.end.max(window.end()).as_u64();
                 (self.reconcile(window, resumed.clone(), &look).await?, end)
             }
             None if resumed.end > Lsn::ZERO => return Err(refused(WindowError.to_string())),
             None => {
                 if !self.options.publish_existing {
-                    self.options.mark.restart(look.next.cast_signed(), 0);
+                    self.options.status.mark().restart(look.next.cast_signed(), 0);
                 }
                 (self.begin(&look).await?, look.next)
             }
@@ -54,9 +54,9 @@ impl Poller {
             end += 1;
             self.say(ReplicationEvent::Snapshot(text), 0).await?;
             self.say(ReplicationEvent::KeepAlive { wal_end: Lsn::new(end), is_urgent: true }, 0).await?;
-            self.status.set_baseline(Lsn::new(end));
+            self.options.status.set_baseline(Lsn::new(end));
         } else {
-            self.status.set_baseline(Lsn::ZERO);
+            self.options.status.set_baseline(Lsn::ZERO);
         }
         self.end_look().await?;
         Ok((window.after, end, self.origin(&look).tables))
@@ -67,7 +67,7 @@ impl Poller {
         let look = self.look_with(None).await?;
         match &resumed.state {
             Some(text) => {
-                let window = Window::parse(text).map_err(|error| refused(error.to_string()))?;
+                let window = stored_window(text)?;
                 let Some(doubt) = self.doubt(&window, resumed, &look).await? else { return Ok(()) };
                 self.assume(&doubt, &window, &look).await.map(drop)
             }
@@ -82,11 +82,14 @@ impl Poller {
         let options = &self.options;
         let is_chosen = options.choices.adopt_slot || options.choices.accept_timeline;
         if has_rows && options.publish_existing && options.has_predecessor && !is_chosen {
-            return Err(refused("another database has published under this slot.name, and this one may be its restored dump, whose rows snapshot=initial would publish again. If it is, start once with snapshot=never and --adopt-slot, then run `pillion outbox audit --repair`. If it is not, start once with --accept-timeline (accept.timeline=true), or give it its own slot.name".to_owned()));
+            return Err(refused("another database has published under this slot.name, and this one may be its restored dump, whose rows snapshot=initial would publish again. If it is, run `pillion recover`. If it is not, start once with --accept-timeline (accept.timeline=true), or give it its own slot.name".to_owned()));
         }
         // A first start looks like one whose progress topic was deleted.
         if has_rows && !options.publish_existing && !options.choices.adopt_slot {
-            return Err(refused("the outbox has rows, but no progress record shows whether they are published. Start with snapshot=initial to publish them, or start once with --adopt-slot (adopt.slot=true) to skip them".to_owned()));
+            return Err(refused("the outbox has rows, but no progress record shows whether they are published. If it was renamed or moved into a section, set its former slot.name. If the connector has run before, run `pillion recover`. Otherwise start with snapshot=initial to publish them, or start once with --adopt-slot (adopt.slot=true) to skip them".to_owned()));
+        }
+        if has_rows && !options.publish_existing {
+            options.status.gap().accept("the outbox had rows but no progress record, and they were skipped".to_owned());
         }
         let seen = if options.publish_existing { Seen::default() } else { present };
         self.window(look.next, Seen::default(), seen, look).await
@@ -107,7 +110,7 @@ impl Poller {
         let rest = if seen.is_nothing() {
             "every row in the table will be published"
         } else {
-            self.options.mark.restart(look.next.cast_signed(), 0);
+            self.options.status.mark().restart(look.next.cast_signed(), 0);
             "uncertain rows count as published"
         };
         tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");
@@ -121,8 +124,8 @@ impl Poller {
             return Err(Stopped::Error(ReplicationError::Lost(reason.into())));
         }
         let choices = self.options.choices;
-        Ok(match doubt {
-            Doubt::History if self.can_start_over(window, look).await? => Seen::default(),
+        let seen = match doubt {
+            Doubt::History if self.can_start_over(window, look).await? => return Ok(Seen::default()),
             Doubt::Rewritten(ids) if choices.adopt_slot && window.after.horizon <= look.next => {
                 let seen = self.translate(&window.after, &self.ids_of(window, look), look).await?;
                 Seen { ahead: seen.ahead.into_iter().chain(ids.iter().copied()).collect(), ..seen }
@@ -130,7 +133,9 @@ impl Poller {
             _ if choices.adopt_slot => self.present(look).await?.1,
             _ if choices.accept_timeline => Seen::default(),
             _ => return Err(refused(format!("{doubt}, {FIX}"))),
-        })
+        };
+        self.options.status.gap().accept(format!("before transaction {}, {doubt}", look.next));
+        Ok(seen)
     }
 
     async fn doubt(&self, window: &Window, resumed: &Resumed, look: &Look) -> Result<Option<Doubt>, Stopped> {
@@ -219,8 +224,9 @@ impl Poller {
             Some(doubt) if !self.options.choices.adopt_slot => Err(refused(format!(
                 "{doubt}, so the interrupted snapshot cannot find its remaining rows. Start once with --adopt-slot (adopt.slot=true) to continue without them, then publish them with `pillion outbox audit --repair --since TIME`"
             ))),
-            Some(_) => {
-                self.options.mark.restart(look.next.cast_signed(), 0);
+            Some(doubt) => {
+                self.options.status.gap().accept(format!("{doubt}, so the initial snapshot is incomplete"));
+                self.options.status.mark().restart(look.next.cast_signed(), 0);
                 Ok(())
             }
             None => Ok(()),
@@ -303,12 +309,19 @@ impl Poller {
     }
 
     /// Whether the tables have rows, and a [`Seen`] that covers them all.
-    async fn present(&self, look: &Look) -> Result<(bool, Seen), Stopped> {
+    pub(super) async fn present(&self, look: &Look) -> Result<(bool, Seen), Stopped> {
         match self.find(&Seen::default(), look).await? {
             Found::Rows(has_rows, seen) => Ok((has_rows, seen)),
             Found::TooMany => Err(too_many(look)),
         }
     }
+}
+
+fn stored_window(text: &str) -> Result<Window, Stopped> {
+    if text == crate::progress::RECOVERING {
+        return Err(refused("a recovery is unfinished. Run `pillion recover` again".to_owned()));
+    }
+    Window::parse(text).map_err(|error| refused(error.to_string()))
 }
 
 /// Whether a table of `origin` is gone and a new one has come, or its transaction column is gone. Adding tables to the

@@ -7,10 +7,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::window::Origin;
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::profile::HOLD_LOCK;
 use crate::postgres::quoting::literal;
-use crate::postgres::{
-    Client, Control, ControlError, Leadership, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, SlotPosition, ask,
-};
+use crate::postgres::{Client, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition, ask};
 use crate::progress::{Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, PublishError};
 use crate::source::ReplicationError;
@@ -57,11 +56,7 @@ impl NameLock {
 
 /// `epoch` is an expression that is evaluated together with the lock.
 async fn try_lock(control: &Control, begin: &str, name: &str, epoch: &str) -> Result<(), ReplicationError> {
-    let query = format!(
-        "{begin}; SET LOCAL idle_in_transaction_session_timeout = 0; {NO_TRANSACTION_TIMEOUT}
-         SELECT pg_try_advisory_xact_lock({}), {epoch}",
-        lock(name)
-    );
+    let query = format!("{begin}; {HOLD_LOCK} SELECT pg_try_advisory_xact_lock({}), {epoch}", lock(name));
     let rows = ask(control.client(), &query).await.map_err(|error| ReplicationError::Lost(error.into()))?;
     if rows.first().and_then(|row| row.get(0)) == Some("t") {
         return Ok(());

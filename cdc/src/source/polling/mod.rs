@@ -21,6 +21,7 @@ pub(crate) mod identity;
 pub(crate) mod look;
 pub(crate) mod poller;
 mod publishing;
+pub(crate) mod recovery;
 pub(crate) mod window;
 
 #[cfg(test)]
@@ -38,10 +39,10 @@ use super::{ReplicationError, ReplicationEvent, ReplicationSession, ReplicationS
 use crate::catalog::{Candidate, Membership, OutboxTable, Source};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl, ServerIdentity, TableName};
-use crate::preflight::CheckFailure;
-use crate::progress::mark::SharedMark;
+use crate::preflight::{CheckFailure, columns};
 use crate::progress::{Choices, Progress};
 use crate::setup;
+use crate::status::Status;
 use identity::NameLock;
 use poller::Poller;
 
@@ -85,8 +86,8 @@ pub(crate) struct Options {
     pub(crate) choices: Choices,
     /// Whether another database has published under this connector's name.
     pub(crate) has_predecessor: bool,
-    /// It restarts when rows count as published without having been.
-    pub(crate) mark: SharedMark,
+    /// Its mark restarts when rows count as published without having been.
+    pub(crate) status: Status,
 }
 
 /// One database, polled.
@@ -104,6 +105,8 @@ pub(crate) struct PollingSource {
     leadership: Option<Leadership>,
     /// The connector, if it has scheduled events.
     scheduling: Option<ConnectorConfig>,
+    /// The connector whose columns are checked before each session.
+    checked: Option<ConnectorConfig>,
 }
 
 impl Options {
@@ -122,7 +125,7 @@ impl Options {
             publish_existing: chosen.snapshot == SnapshotMode::Initial,
             choices: Choices::default(),
             has_predecessor: false,
-            mark: config.status.mark().clone(),
+            status: config.status.clone(),
         }
     }
 }
@@ -132,12 +135,26 @@ impl PollingSource {
     pub(crate) fn new(config: &ConnectorConfig) -> PollingSource {
         let source = PollingSource::with(config.postgres.clone(), &config.slot, Options::new(config), config.auto_init);
         let scheduling = config.kafka.schedule.table.is_some().then(|| config.clone());
-        PollingSource { leadership: config.kafka.leadership.clone(), scheduling, ..source }
+        PollingSource {
+            leadership: config.kafka.leadership.clone(),
+            scheduling,
+            checked: Some(config.clone()),
+            ..source
+        }
     }
 
     fn with(url: PostgresUrl, name: &str, options: Options, auto_init: bool) -> PollingSource {
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
-        PollingSource { url, name: name.to_owned(), options, auto_init, reader, leadership: None, scheduling: None }
+        PollingSource {
+            url,
+            name: name.to_owned(),
+            options,
+            auto_init,
+            reader,
+            leadership: None,
+            scheduling: None,
+            checked: None,
+        }
     }
 }
 
@@ -238,6 +255,17 @@ impl ReplicationSource for PollingSource {
         }
         // A table that goes missing from now on has taken rows with it.
         self.auto_init = false;
+        if let Some(config) = &self.checked {
+            let catalog = self.reader.lock().await.catalog(control.client()).await.map_err(of_control)?;
+            let mut failures = columns::at_start(control.client(), &catalog, config).await.map_err(of_control)?;
+            if config.autocreate().is_some() {
+                self.options.publish_existing |= catalog.tables.is_empty();
+                failures.extend(catalog.unmatched.into_iter().map(|table| CheckFailure::NoTable { table }));
+            }
+            if !failures.is_empty() {
+                return Err(super::of_failures(config, failures, false));
+            }
+        }
         // Read first: the server that is identified next is then this one, or the first poll notices.
         let instance = look::instance(&control).await.map_err(of_control)?;
         let mut server = identity::identify(&control).await.map_err(of_control)?;
@@ -249,7 +277,6 @@ impl ReplicationSource for PollingSource {
         (poller.reader, poller.timeline, poller.instance) = (Arc::clone(&self.reader), server.timeline, Some(instance));
         if let Some(config) = &self.scheduling {
             config.status.set_baseline(Lsn::new(u64::MAX));
-            poller.status = config.status.clone();
         }
         let waiting = Some((poller, lock, sender));
         Ok((server, PollingSession { waiting, database, task: None, events, last: Lsn::ZERO }))

@@ -8,6 +8,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc::Sender;
@@ -21,12 +22,14 @@ use crate::postgres::pgoutput::Relation;
 use crate::postgres::{Control, ControlError};
 use crate::source::stored::{TableError, TableReader};
 use crate::source::{ReplicationError, ReplicationEvent, of_control};
-use crate::status::Status;
+use crate::status::Obstacle;
 
 /// Bytes of rows on their way to the connector, which counts what it has taken itself.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Times that reading took to wait before the next look.
 const REST: u32 = 3;
+/// A scan may also have been slow because the server was frozen.
+const REST_MAX: Duration = Duration::from_secs(30);
 
 /// Looks until the session ends.
 pub(crate) struct Poller {
@@ -36,7 +39,7 @@ pub(crate) struct Poller {
     events: Sender<Delivery>,
     /// Tables as they were last described to the connector.
     pub(super) described: Vec<Relation>,
-    pub(super) reader: Arc<Mutex<TableReader>>,
+    pub(crate) reader: Arc<Mutex<TableReader>>,
     /// The server's timeline and [`instance`](super::look::instance) when the session began; unset for a snapshot.
     pub(super) timeline: u32,
     pub(super) instance: Option<String>,
@@ -44,7 +47,6 @@ pub(crate) struct Poller {
     pub(super) knows_flush: bool,
     /// Whether the log has said that polling waits for an open transaction.
     has_said: bool,
-    pub(super) status: Status,
 }
 
 /// Rows of a window that an earlier session has published.
@@ -77,6 +79,13 @@ impl From<TableError> for Stopped {
     }
 }
 
+pub(crate) fn of_stopped(stopped: Stopped) -> ReplicationError {
+    match stopped {
+        Stopped::Error(error) => error,
+        Stopped::Unheard => ReplicationError::Lost("the connector stopped reading the snapshot".into()),
+    }
+}
+
 pub(crate) fn refused(reason: String) -> Stopped {
     Stopped::Error(ReplicationError::Halted(reason))
 }
@@ -88,19 +97,7 @@ impl Poller {
         let room = Arc::new(Semaphore::new(BYTES_MAX));
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
         let (described, timeline, instance) = (Vec::new(), 0, None);
-        Poller {
-            control,
-            options,
-            room,
-            events,
-            described,
-            reader,
-            timeline,
-            instance,
-            knows_flush,
-            has_said: false,
-            status: Status::default(),
-        }
+        Poller { control, options, room, events, described, reader, timeline, instance, knows_flush, has_said: false }
     }
 
     /// Never ends but for an error; `None` when nobody listens any more.
@@ -113,16 +110,23 @@ impl Poller {
     }
 
     async fn windows(&mut self, resumed: Resumed) -> Result<Infallible, Stopped> {
+        let status = self.options.status.clone();
+        status.source().begin_poll();
         let (mut seen, mut number, mut tables) = self.resume(resumed).await?;
         let mut last = String::new();
         loop {
-            let (mut look, began) = (self.look(None).await?, Instant::now());
+            status.source().begin_poll();
+            let (mut look, mut scan_time) = (self.look(None).await?, Duration::ZERO);
             // A standby's text does not say which transactions are open: it may be the same although one has committed.
             if look.text != last || look.is_standby {
                 self.describe(&mut look).await?;
                 self.check_tables(&tables, &seen, &look).await?;
                 tables = self.origin(&look).tables;
-                match self.find(&seen, &look).await? {
+                // Only the scan counts. Waiting for a lock or for the broker puts no load on the server.
+                let began = Instant::now();
+                let found = self.find(&seen, &look).await?;
+                scan_time = began.elapsed();
+                match found {
                     Found::Rows(is_any, after) => {
                         if is_any {
                             self.until_flushed().await?;
@@ -136,13 +140,16 @@ impl Poller {
                     Found::TooMany => self.say_that_it_waits(&look),
                 }
             }
-            let read = began.elapsed();
             self.end_look().await?;
-            tokio::time::sleep(self.options.interval.max(read * REST)).await;
+            if !self.has_said {
+                status.source().end_poll();
+            }
+            tokio::time::sleep(self.options.interval.max(REST_MAX.min(scan_time * REST))).await;
         }
     }
 
     fn say_that_it_waits(&mut self, look: &Look) {
+        self.options.status.source().explain(false, Some(Obstacle::OpenTransaction(look.horizon)));
         if !self.has_said {
             tracing::warn!(
                 target: LOG_TARGET,

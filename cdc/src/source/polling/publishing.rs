@@ -7,10 +7,10 @@ use super::look::Look;
 use super::poller::{Poller, Published, Stopped};
 use super::window::Window;
 use crate::postgres::ask;
-use crate::postgres::pgoutput::{Cell, Message, RowBudget};
+use crate::postgres::pgoutput::{Cell, Message};
 use crate::postgres::quoting::{identifier, literal};
 use crate::source::ReplicationEvent;
-use crate::source::stored::{Table, TransactionIds};
+use crate::source::stored::{Table, TransactionIds, limit_row};
 
 impl Poller {
     /// Says a window's rows as one transaction; nothing at all if it has none.
@@ -80,19 +80,7 @@ impl Poller {
     }
 
     async fn row(&self, table: &Table, mut row: Vec<Cell>) -> Result<(), Stopped> {
-        let length = |cell: &Cell| if let Cell::Text(text) = cell { text.len() } else { 0 };
-        let bytes = row.iter().map(length).sum();
-        if bytes > self.options.row_bytes_max {
-            let mut budget = RowBudget::new(self.options.row_bytes_max);
-            for cell in &mut row {
-                let Cell::Text(text) = cell else { continue };
-                // Copied: as a slice the id would keep all of the row in memory.
-                *cell = match budget.takes(text.len()) {
-                    true => Cell::Text(Bytes::copy_from_slice(text)),
-                    false => Cell::TooLarge { bytes: text.len() },
-                };
-            }
-        }
+        let bytes = limit_row(&mut row, self.options.row_bytes_max);
         self.say(ReplicationEvent::Message(Message::Insert { relation_id: table.relation.id, row }), bytes).await
     }
 

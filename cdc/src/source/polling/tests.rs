@@ -27,7 +27,7 @@ fn options() -> Options {
         publish_existing: true,
         choices: Choices::default(),
         has_predecessor: false,
-        mark: crate::progress::mark::SharedMark::default(),
+        status: crate::status::Status::default(),
     }
 }
 

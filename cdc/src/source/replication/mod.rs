@@ -1,6 +1,9 @@
 //! Opens a replication session: set-up, checks, the server's identity, and the stream of [`crate::postgres::walsender`].
 
+mod demoted;
+pub(crate) mod recovery;
 mod session;
+mod stall;
 mod table_watch;
 mod watchdog;
 
@@ -9,14 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
 use crate::catalog::{Selection, Tracker};
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::server::{identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
 use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition};
 use crate::preflight::{self, Check, CheckFailure};
+use crate::progress::recreated_slot;
 use crate::setup;
 use crate::status::SlotSession;
 pub(crate) use session::PostgresSession;
@@ -37,6 +42,8 @@ pub(crate) struct PostgresSource {
     /// Whether a session has been opened. From then on nothing is created: a slot that goes missing has taken rows with
     /// it, and a new one would hide that.
     has_opened: bool,
+    /// Set by each session on a primary.
+    stale_slot_cleaner: Option<Arc<AbortOnDropHandle<()>>>,
     shared: Arc<SourceState>,
     charset: Option<Arc<Charset>>,
 }
@@ -59,11 +66,19 @@ impl ReplicationSource for PostgresSource {
         }
         let Started { identity, stream, walsender_pid, has_message_lock } = match self.start(&control, resume).await {
             Ok(started) => started,
+            // The slot was dropped after the checks, which the next attempt repeats.
+            Err(error) if matches!(preflight::slot_state(&control, &self.config.slot).await, Ok(None)) => {
+                return Err(ReplicationError::Lost(error.into()));
+            }
             Err(error) => return Err(self.with_holder(error).await),
         };
+        // A recovery that began during the checks may have found the slot free. A later one waits for it.
+        self.yield_to_recovery(&control).await?;
         // Read only now: whoever had the slot until a moment ago may have moved it, and published newer WAL.
         let slot = slot_position(&control, &self.config).await.map_err(of_control)?;
         let flush_lsn = identity.flush_lsn.max(control.server_lsn().await.map_err(of_control)?);
+        self.config.status.source().open(slot.confirmed, flush_lsn);
+        self.config.status.anchor().begin_session(self.config.postgres.location());
         let url = control.url().clone();
         let mut monitor =
             Monitor::new(control, &self.config, Arc::clone(&self.shared), stream.control(), walsender_pid);
@@ -77,7 +92,14 @@ impl ReplicationSource for PostgresSource {
             server: identity.clone(),
             walsender_pid,
         });
-        let session = PostgresSession::new(stream, Watchdog::start(monitor), url, slot.confirmed, has_message_lock);
+        let session = PostgresSession::new(
+            stream,
+            Watchdog::start(monitor),
+            self.config.status.clone(),
+            url,
+            slot.confirmed,
+            has_message_lock,
+        );
         Ok((ServerIdentity { slot, flush_lsn, ..identity }, session))
     }
 
@@ -86,6 +108,7 @@ impl ReplicationSource for PostgresSource {
         if let Ok(control) = Control::connect(&self.config.postgres).await {
             tokio::select! {
                 _ = preflight::until_slot_is_free(&control, &self.config.slot) => {}
+                _ = stall::follow_holder(&control, &self.config) => {}
                 never = keep_evicting(&control, self.config.kafka.leadership.as_ref()) => match never {},
             }
         }
@@ -98,14 +121,25 @@ impl PostgresSource {
         let (list, captured) = watch::channel(Selection::default());
         let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
         let shared = Arc::new(SourceState { tracker, tables, captured, synchronous: parking_lot::Mutex::default() });
-        PostgresSource { config: Arc::new(config.clone()), has_opened: false, shared, charset: None }
+        PostgresSource {
+            config: Arc::new(config.clone()),
+            has_opened: false,
+            stale_slot_cleaner: None,
+            shared,
+            charset: None,
+        }
     }
 
     /// Sets up if asked to, and runs the checks that `pillion doctor` runs. Without the slot where that is created
     /// together with a snapshot.
     pub(crate) async fn prepare(&self, with_slot: bool) -> Result<Control, ReplicationError> {
         let control = Control::connect(&self.config.postgres).await.map_err(of_control)?;
+        self.yield_to_recovery(&control).await?;
         let is_standby = is_standby(&control).await.map_err(of_control)?;
+        if is_standby {
+            demoted::refuse(&control, &self.config, self.stale_slot_cleaner.is_some()).await?;
+        }
+        let recreates_slot = self.note_lost_slot(&control, with_slot && !is_standby).await.map_err(of_control)?;
         let may_wait = is_standby && (self.has_opened || self.config.postgres.each_host().len() > 1);
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
         if let Some(tables) = self.shared.tables.as_ref().filter(|_| failures.is_empty()) {
@@ -114,16 +148,43 @@ impl PostgresSource {
                 outcome => failures.extend(outcome?),
             }
         }
-        // The stream describes each row's columns as they were when it was written. Rows from before a column changed
-        // are published first, and the connector stops at the first row that fails this check.
-        failures.retain(|failure| failure.check() != Check::Columns);
+        if recreates_slot {
+            let note = preflight::creation_note(&self.config.slot);
+            recreated_slot::store(control.client(), &note, self.config.status.gap().get()).await.map_err(of_control)?;
+        }
         failures.retain(|failure| with_slot || !matches!(failure, CheckFailure::NoSlot { .. }));
         let may_be_promoted = |failure: &CheckFailure| may_wait || matches!(failure, CheckFailure::SlotSynced { .. });
         match failures.first() {
             None => Ok(control),
             Some(failure) if may_be_promoted(failure) => Err(ReplicationError::Lost(failure.clone().into())),
-            Some(_) => Err(ReplicationError::NotReady(failures)),
+            Some(_) => Err(super::of_failures(&self.config, failures, with_slot)),
         }
+    }
+
+    async fn yield_to_recovery(&self, control: &Control) -> Result<(), ReplicationError> {
+        if recovery::is_locked(control, &self.config).await.map_err(of_control)? {
+            return Err(ReplicationError::Lost("another process is recovering the outbox".into()));
+        }
+        Ok(())
+    }
+
+    /// Accepts a gap if `auto.init` is about to recreate the slot and no progress record would show that.
+    async fn note_lost_slot(&self, control: &Control, may_create: bool) -> Result<bool, ControlError> {
+        let ConnectorConfig { slot, status, delivery, kafka, auto_init, .. } = &*self.config;
+        // `pillion dev` republishes the rows by itself.
+        if *delivery != Delivery::AtLeastOnce || kafka.tolerates_missing_columns {
+            return Ok(false);
+        }
+        let is_lost =
+            recreated_slot::load(control.client(), status.gap(), slot, &preflight::creation_note(slot)).await?;
+        let recreates = is_lost && may_create && *auto_init && !self.has_opened;
+        if recreates {
+            let position = control.server_lsn().await?;
+            let cause = format!("auto.init recreated the lost slot {slot}, and skipped its events before {position}");
+            tracing::warn!(target: LOG_TARGET, "{cause}");
+            status.gap().accept(cause);
+        }
+        Ok(recreates)
     }
 
     async fn set_up_and_check(
@@ -145,6 +206,15 @@ impl PostgresSource {
         }
         let catalog = self.shared.tracker.lock().await.refresh(control.client(), &config.publication).await?;
         failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
+        failures.retain(|failure| failure.check() != Check::Columns);
+        if !with_slot && config.autocreate().is_some() && catalog.publication.as_ref().is_some_and(|it| it.is_implicit)
+        {
+            // The slot need not wait for a table that the publication will cover.
+            failures.retain(|failure| !matches!(failure, CheckFailure::NoTable { .. }));
+        }
+        if failures.iter().all(|failure| matches!(failure, CheckFailure::NoSlot { .. })) {
+            failures.extend(preflight::columns::at_start(control.client(), &catalog, config).await?);
+        }
         Ok(failures)
     }
 
@@ -166,6 +236,9 @@ impl PostgresSource {
         let identity = in_time(identify(&mut walsender)).await?;
         if is_true(1) {
             walsender.guard_timeline(in_time(Walsender::connect(control.url(), slot)).await?, identity.timeline);
+        } else {
+            let cleaner = tokio::spawn(demoted::drop_stale_slots(Arc::clone(&self.config)));
+            self.stale_slot_cleaner = Some(Arc::new(AbortOnDropHandle::new(cleaner)));
         }
         in_time(walsender.use_charset(charset)).await?;
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
@@ -210,6 +283,6 @@ async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> In
     }
 }
 
-async fn is_standby(control: &Control) -> Result<bool, ControlError> {
+pub(crate) async fn is_standby(control: &Control) -> Result<bool, ControlError> {
     Ok(control.client().query_one("select pg_is_in_recovery()", &[]).await?.try_get(0)?)
 }

@@ -12,6 +12,7 @@ use crate::postgres::walsender::{StreamControl, WalStream};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::Progress;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
+use crate::status::Status;
 
 /// Shortest life of a session that has to end for its slot to be advanced (see [`StreamControl::withhold_flush`]).
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(15);
@@ -21,6 +22,7 @@ pub(crate) struct PostgresSession {
     stream: WalStream,
     control: StreamControl,
     watchdog: Watchdog,
+    status: Status,
     url: PostgresUrl,
     opened: Instant,
     /// The slot's position when the session took it.
@@ -37,6 +39,7 @@ impl PostgresSession {
     pub(super) fn new(
         stream: WalStream,
         watchdog: Watchdog,
+        status: Status,
         url: PostgresUrl,
         slot_lsn: Lsn,
         has_message_lock: bool,
@@ -45,6 +48,7 @@ impl PostgresSession {
             control: stream.control(),
             stream,
             watchdog,
+            status,
             url,
             opened: Instant::now(),
             slot_lsn,
@@ -67,6 +71,9 @@ impl PostgresSession {
             _ => self.message_lsn = position,
         }
         self.received_lsn = self.received_lsn.max(position);
+        if !self.in_transaction {
+            self.status.source().receive(position);
+        }
         event
     }
 
@@ -132,6 +139,8 @@ impl ReplicationSession for PostgresSession {
     }
 
     fn confirm(&self, lsn: Lsn) {
+        // The server sends no keepalive for a position that is confirmed.
+        self.status.source().receive(lsn);
         self.stream.confirm(lsn);
     }
 

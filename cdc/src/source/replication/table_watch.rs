@@ -257,7 +257,7 @@ impl TableWatch {
                 }
                 Err(error) if error.is_retryable() => return Err(error),
                 Err(error) => {
-                    self.has_pending |= matches!(&error, ControlError::Query(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE));
+                    self.has_pending |= error.sql_state() == Some(&SqlState::LOCK_NOT_AVAILABLE);
                     let (name, cause) = (table.name(), causes::text(&error));
                     failures.insert(
                         table.root().oid,

@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LOG_TARGET;
 use super::table_watch::TableWatch;
-use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection, Tracker};
+use crate::catalog::{Candidate, Catalog, Lookup, Membership, RelationQuery, Selection, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
@@ -144,6 +144,8 @@ pub(super) struct Monitor {
     walsender_pid: i32,
     server_lsn: Arc<AtomicU64>,
     warning: RetentionWarning,
+    /// A catalog that was read while nothing was writing. It is current until this transaction id is assigned.
+    catalog: Option<(u64, Catalog)>,
 }
 
 impl Monitor {
@@ -155,7 +157,7 @@ impl Monitor {
         walsender_pid: i32,
     ) -> Monitor {
         let (config, server_lsn, warning) = (Arc::clone(config), Arc::default(), RetentionWarning::default());
-        Monitor { control, config, shared, stream, walsender_pid, server_lsn, warning }
+        Monitor { control, config, shared, stream, walsender_pid, server_lsn, warning, catalog: None }
     }
 
     async fn run(mut self, mut requests: mpsc::Receiver<Request>, fail: watch::Sender<Option<String>>) -> Monitor {
@@ -239,6 +241,8 @@ impl Monitor {
         self.server_lsn.store(server_lsn.as_u64(), Ordering::Relaxed);
         status.set_server_lsn(server_lsn);
         status.set_retained(retained_bytes);
+        status.source().sample(server_lsn);
+        super::stall::explain(&self.control, status, self.walsender_pid).await;
         if let Some(reason) = self.warning.of(retained_bytes, state.safe_wal_bytes) {
             tracing::warn!(target: LOG_TARGET, slot, retained_bytes, "{reason}");
         }
@@ -252,15 +256,25 @@ impl Monitor {
         if let Some(tables) = &self.shared.tables {
             return tables.lock().await.check(&self.control, &self.config).await;
         }
+        // A server that refuses this query still streams.
+        let sample = super::recovery::sample(&self.control).await;
         let mut tracker = self.shared.tracker.lock().await;
         // Rows that the publication does not cover are missing from the stream without an error. The catalogs are read
         // in several statements, so a failure counts only if it is seen twice.
         let source = self.config.source();
         let mut failure = None;
         for _ in 0..2 {
-            failure =
-                preflight::published(&tracker.refresh(client, &source.publication).await?, &source).into_iter().next();
+            let catalog = match (self.catalog.take(), &sample) {
+                (Some((next_xid, catalog)), Ok(sample)) if next_xid == sample.next_xid => catalog,
+                _ => tracker.refresh(client, &source.publication).await?,
+            };
+            failure = preflight::published(&catalog, &source).into_iter().next();
             if failure.is_none() {
+                if let Ok(sample) = sample {
+                    super::recovery::check_joined_tables(&self.control, &self.config, &catalog, sample).await;
+                    status.anchor().add_sample(sample);
+                    self.catalog = (sample.oldest_xid == sample.next_xid).then_some((sample.next_xid, catalog));
+                }
                 break;
             }
         }

@@ -21,13 +21,14 @@
 //! without its slot once rows are published ([`crate::progress::check`]).
 
 mod rows;
+mod service;
 
 use rand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::polling::look::{Found, Look, too_many};
-use super::polling::poller::{Poller, Stopped};
+use super::polling::poller::{Poller, of_stopped};
 use super::polling::window::{Seen, Window};
 use super::polling::{Delivery, EVENTS_MAX, Options, Said};
 use super::replication::{PostgresSession, PostgresSource};
@@ -48,6 +49,7 @@ const LOG_TARGET: &str = "pillion_cdc::snapshot";
 /// A slot, and the rows before it.
 pub(crate) struct SnapshotSource {
     slot: PostgresSource,
+    service: service::ServiceOutbox,
     options: Options,
 }
 
@@ -64,6 +66,7 @@ pub(crate) struct SnapshotSession {
     committed: watch::Sender<Lsn>,
     /// Positions before are not the slot's.
     slot_begins: Lsn,
+    has_missed_rows: bool,
 }
 
 /// What 1 has made.
@@ -86,6 +89,9 @@ impl ReplicationSource for SnapshotSource {
     type Session = SnapshotSession;
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, SnapshotSession), ReplicationError> {
+        if self.slot.config.autocreate().is_some() && Box::pin(self.service.prepare(&self.slot)).await? {
+            return self.begin().await;
+        }
         if self.options.publish_existing {
             let control = Control::connect(&self.slot.config.postgres).await.map_err(of_control)?;
             // Finishes an interrupted conversion, during which the slot does not exist.
@@ -94,11 +100,21 @@ impl ReplicationSource for SnapshotSource {
                 return self.begin().await;
             }
         }
-        let (mut server, stream) = self.slot.open(resume).await?;
+        let is_retry = std::mem::take(&mut self.service.is_retry);
+        let (mut server, stream) = match self.slot.open(resume).await {
+            // The service may have created the table since the session was prepared.
+            Err(ReplicationError::NotReady(_)) if self.slot.config.autocreate().is_some() && !is_retry => {
+                self.service.is_retry = true;
+                return Err(ReplicationError::Restart);
+            }
+            opened => opened?,
+        };
         // Whoever made it did not make it with a snapshot.
         server.slot.is_new &= !self.options.publish_existing;
         let slot_begins = Lsn::ZERO;
-        Ok((server, self.session(None, Some(stream), slot_begins)))
+        let mut session = self.session(None, Some(stream), slot_begins);
+        session.has_missed_rows = std::mem::take(&mut self.service.has_missed_rows);
+        Ok((server, session))
     }
 
     async fn until_free(&mut self) {
@@ -108,7 +124,7 @@ impl ReplicationSource for SnapshotSource {
 
 impl SnapshotSource {
     pub(crate) fn new(config: &ConnectorConfig) -> SnapshotSource {
-        SnapshotSource { slot: PostgresSource::new(config), options: Options::new(config) }
+        SnapshotSource { slot: PostgresSource::new(config), service: Default::default(), options: Options::new(config) }
     }
 
     fn session(&self, pending: Option<Pending>, stream: Option<PostgresSession>, slot_begins: Lsn) -> SnapshotSession {
@@ -120,6 +136,7 @@ impl SnapshotSource {
             stream,
             committed: watch::Sender::new(Lsn::ZERO),
             slot_begins,
+            has_missed_rows: false,
         }
     }
 
@@ -141,6 +158,7 @@ impl SnapshotSource {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         // The snapshot is one of the log on disk: nothing it sees can be taken back.
         let poller = Poller::new(control, self.options.clone(), sender, false);
+        poller.reader.lock().await.allows_missing = self.slot.config.autocreate().is_some();
         let look = poller.look_with(Some(exported)).await.map_err(of_stopped)?;
         let seen = match poller.find(&Seen::default(), &look).await.map_err(of_stopped)? {
             Found::Rows(_, seen) => seen,
@@ -153,7 +171,10 @@ impl SnapshotSource {
         server.slot =
             SlotPosition { confirmed, is_new: true, is_pending: true, first_transaction: look.next.cast_signed() };
         let pending = Pending { temporary, temporary_name, poller, look, window, events };
-        Ok((server, self.session(Some(pending), None, position)))
+        let mut session = self.session(Some(pending), None, position);
+        session.has_missed_rows =
+            Box::pin(self.service.has_deleted_rows(&self.slot.config)).await.map_err(of_control)?;
+        Ok((server, session))
     }
 }
 
@@ -190,6 +211,13 @@ impl ReplicationSession for SnapshotSession {
     }
 
     fn resume_at(&mut self, progress: &Progress) {
+        let gap = self.options.status.gap();
+        if self.has_missed_rows && self.pending.is_some() {
+            gap.accept("rows of the new outbox table may have been deleted before its snapshot; only the service can write them again".to_owned());
+        } else if self.has_missed_rows {
+            gap.accept("a new outbox table was written to before it could be added to the publication".to_owned());
+            gap.request_commit();
+        }
         if let Some(pending) = self.pending.take() {
             let (source, committed) = (self.source.clone(), self.committed.subscribe());
             let Pending { temporary, temporary_name, poller, look, window, events } = pending;
@@ -269,12 +297,5 @@ impl Drop for SnapshotSession {
         if let Some(Task { handle, .. }) = &self.rows {
             handle.abort();
         }
-    }
-}
-
-pub(crate) fn of_stopped(stopped: Stopped) -> ReplicationError {
-    match stopped {
-        Stopped::Error(error) => error,
-        Stopped::Unheard => ReplicationError::Lost("the connector stopped reading the snapshot".into()),
     }
 }

@@ -1,6 +1,7 @@
 //! The rows before the slot, said as one transaction; steps 2 to 4 of [`super`].
 
 use tokio::sync::{mpsc, watch};
+use tokio_postgres::error::SqlState;
 
 use super::{LOG_TARGET, of_stopped};
 use crate::postgres::quoting::literal;
@@ -30,8 +31,8 @@ pub(super) async fn begin(
     let (from, to) = (literal(&temporary_name), literal(&source.config.slot));
     let copy = format!("SELECT pg_copy_logical_replication_slot({from}, {to}, false)");
     match temporary.command(&copy).await {
-        // Another connector created it in the meantime (duplicate_object).
-        Err(WalsenderError::Refused { reason, .. }) if reason.contains("SQLSTATE 42710") => {
+        // Another connector created it in the meantime.
+        Err(WalsenderError::Refused { reason, state: Some(SqlState::DUPLICATE_OBJECT), .. }) => {
             return Err(ReplicationError::Lost(reason.into()));
         }
         copied => copied?,
@@ -83,6 +84,9 @@ async fn reopen(
         return Err(ReplicationError::Halted(
             "an earlier version of pillion did not finish the initial snapshot, so some rows that are older than the slot may be unpublished. Start once with --adopt-slot (adopt.slot=true) to continue, then publish them with `pillion outbox audit --repair --set snapshot=initial`".to_owned(),
         ));
+    }
+    if was_abandoned {
+        options.status.gap().accept("an earlier version did not finish the initial snapshot".to_owned());
     }
     let window = (window.end() > progress.end_lsn && !was_abandoned).then_some(window);
     let poller = Poller::new(control, options, events, false);

@@ -10,9 +10,10 @@ mod table;
 mod tests;
 mod transaction_id;
 
-use crate::postgres::NO_TRANSACTION_TIMEOUT;
+use crate::postgres::profile::FULL_SCAN;
 use crate::postgres::quoting::literal;
 
+pub(crate) use rows::{Rows, limit_row};
 pub(crate) use table::{Table, TableError, TableReader};
 pub(crate) use transaction_id::{TransactionIds, parse_snapshot};
 
@@ -24,8 +25,7 @@ pub(crate) fn begin(exported: Option<&str>) -> String {
     format!(
         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {import}
          SET LOCAL datestyle = 'ISO'; SET LOCAL intervalstyle = 'postgres'; SET LOCAL timezone = 'UTC';
-         SET LOCAL bytea_output = 'hex'; SET LOCAL extra_float_digits = 1;
-         SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0; {NO_TRANSACTION_TIMEOUT}",
+         SET LOCAL bytea_output = 'hex'; SET LOCAL extra_float_digits = 1; {FULL_SCAN}",
         import = import.unwrap_or_default()
     )
 }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
 
-use crate::postgres::pgoutput::Cell;
+use crate::postgres::pgoutput::{Cell, RowBudget};
 use crate::postgres::{Charset, Client, ControlError, charset};
 
 /// A query's rows on their way. The server sends no more than is taken: what waits, waits there and in the socket.
@@ -42,6 +42,24 @@ impl Rows {
             }
         }
     }
+}
+
+/// Cuts a row to `max.row.bytes` as the stream does, and returns its former size.
+pub(crate) fn limit_row(row: &mut [Cell], bytes_max: usize) -> usize {
+    let length = |cell: &Cell| if let Cell::Text(text) = cell { text.len() } else { 0 };
+    let bytes = row.iter().map(length).sum();
+    if bytes > bytes_max {
+        let mut budget = RowBudget::new(bytes_max);
+        for cell in row {
+            let Cell::Text(text) = cell else { continue };
+            // Copied: as a slice the id would keep all of the row in memory.
+            *cell = match budget.takes(text.len()) {
+                true => Cell::Text(Bytes::copy_from_slice(text)),
+                false => Cell::TooLarge { bytes: text.len() },
+            };
+        }
+    }
+    bytes
 }
 
 /// A row's values, slices of one allocation.

@@ -53,12 +53,19 @@ pub(crate) struct TableReader {
     selector: Selector,
     publication: String,
     charset: Option<Arc<Charset>>,
+    /// Whether tables that do not exist are skipped.
+    pub(crate) allows_missing: bool,
 }
 
 impl TableReader {
     /// `publication` need not exist. If it does, its row filters and column lists apply.
     pub(crate) fn new(entries: &[TableName], publication: &str) -> TableReader {
-        TableReader { selector: Selector::new(entries), publication: publication.to_owned(), charset: None }
+        TableReader {
+            selector: Selector::new(entries),
+            publication: publication.to_owned(),
+            charset: None,
+            allows_missing: false,
+        }
     }
 
     /// Reads the catalog without locking anything.
@@ -71,7 +78,10 @@ impl TableReader {
     /// # Errors
     /// [`TableError`].
     pub(crate) async fn open(&mut self, client: &Client) -> Result<Vec<Table>, TableError> {
-        let catalog = self.catalog(client).await?;
+        let mut catalog = self.catalog(client).await?;
+        if self.allows_missing {
+            catalog.unmatched.clear();
+        }
         if let Some(failure) = preflight::unreadable(client, &catalog).await?.into_iter().next() {
             return Err(TableError::NotReady(failure.into()));
         }
@@ -79,7 +89,9 @@ impl TableReader {
             Some(charset) => Arc::clone(charset),
             None => Arc::clone(self.charset.insert(Arc::new(Charset::load(client).await?))),
         };
-        lock(client, &catalog).await?;
+        if !catalog.tables.is_empty() {
+            lock(client, &catalog).await?;
+        }
         let open = |catalog: OutboxTable| Table {
             relation: catalog.relation(),
             filter: catalog.row_filter(),
@@ -127,14 +139,17 @@ impl Table {
     /// A select list for [`rows`](Self::rows): the SQL expressions `leading`, then the published columns.
     pub(crate) fn columns(&self, leading: &[&str]) -> String {
         let columns = self.relation.columns.iter().map(|column| identifier(&column.name));
-        let value = |value: String| match self.charset.is_utf8() {
-            true => value,
-            // `format` calls the type's output function, and a conversion to SQL_ASCII leaves the bytes as they are.
-            false => format!(
-                "CASE num_nulls({value}) WHEN 0 THEN encode(convert_to(format('%s', {value}), 'SQL_ASCII'), 'hex') END"
-            ),
-        };
+        let value = |value: String| if self.charset.is_utf8() { value } else { self.text(&value) };
         leading.iter().map(|&value| value.to_owned()).chain(columns).map(value).collect::<Vec<_>>().join(", ")
+    }
+
+    /// An SQL expression of type `text` that [`rows`](Self::rows) reads as `value`.
+    pub(crate) fn text(&self, value: &str) -> String {
+        // `format` calls the type's output function, and a conversion to SQL_ASCII leaves the bytes as they are.
+        let text = format!("format('%s', {value})");
+        let text =
+            if self.charset.is_utf8() { text } else { format!("encode(convert_to({text}, 'SQL_ASCII'), 'hex')") };
+        format!("CASE num_nulls({value}) WHEN 0 THEN {text} END")
     }
 
     /// Selects the published rows that `condition` holds for, in the order of the SQL expressions `order` and, where

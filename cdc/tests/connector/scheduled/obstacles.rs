@@ -42,7 +42,8 @@ async fn a_row_is_retried_until_its_trigger_or_column_is_fixed() -> Result<()> {
     scene.sql("grant insert on audit to auditor").await?;
     scene.until_published(1).await;
 
-    scene.sql(&(due(3) + "delete from outbox; alter table outbox add tenant int not null")).await?;
+    // A row can be published just before it becomes visible. The lock waits for its transaction.
+    scene.sql(&(due(3) + "lock outbox; delete from outbox; alter table outbox add tenant int not null")).await?;
     until_true(&scene.client, "select error is not null from scheduled_events").await?;
     assert_says(&scene.config, Check::Tables, Verdict::Failed, "add it to public.scheduled_events").await;
     scene.sql("alter table scheduled_events add tenant int default 7").await?;

@@ -127,7 +127,7 @@ fn bytes_that_are_no_batch_are_told() {
 
 fn answer(batches: &[BytesMut], high_watermark: i64) -> Answer {
     let fetched = Fetched::new(batches.concat().into(), None);
-    Answer { code: ErrorCode::None, high_watermark, truncated_to: None, fetched }
+    Answer { code: ErrorCode::None, high_watermark, last_stable_offset: high_watermark, truncated_to: None, fetched }
 }
 
 fn poll(assigned: &mut Assigned, limits: ConsumerLimits) -> Result<Vec<i64>, ClientError> {

@@ -10,6 +10,7 @@ fn text_is_text_and_anything_else_is_hexadecimal() {
     assert_eq!(shown("grün".as_bytes(), 10), json!({ "text": "grün", "bytes": 5, "cut": false }));
     assert_eq!(shown(&[0xff, 0], 10), json!({ "hex": "ff00", "bytes": 2, "cut": false }));
     assert_eq!(shown(&[b'a', 0], 10), json!({ "hex": "6100", "bytes": 2, "cut": false }));
+    assert_eq!(shown(b"{\"a\":\"\x7f\"}", 10)["text"], "{\"a\":\"\x7f\"}");
 }
 
 #[test]

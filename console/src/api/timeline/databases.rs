@@ -1,10 +1,12 @@
 //! Adds what only the databases know: scheduled events, outbox rows without a record, and subscriptions' waiting events.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use pillion_cdc::internal::lookup::{Row, Term, outbox_rows, scheduled_rows};
 use pillion_cdc::internal::subscription::{Received, received};
-use pillion_client::TopicListing;
+use pillion_client::internal::topic_operations;
+use pillion_client::{AclOperation, Client, TopicListing};
 use pillion_trace_context::redact;
 use tokio::time::{Instant, timeout_at};
 
@@ -19,7 +21,10 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
     let term = Term { text: &lookup.term, key: &plain_key(&lookup.term), limit: ROWS_MAX + 1 };
     let positions: Vec<_> = timeline.events.iter().filter_map(Event::position).collect();
     let ids: Vec<_> = timeline.events.iter().filter_map(|event| event.id.clone()).collect();
-    let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, timeline };
+    if lookup.denied.hides(None) {
+        timeline.note("Rows are not shown if an ACL denies you their topic, or if their topic is unknown.");
+    }
+    let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, lookup, timeline };
     for config in &lookup.subscriptions {
         let source = format!("subscription {}", config.name);
         if let Some(found) = reader.read(&source, received(config, term, &positions)).await {
@@ -43,10 +48,30 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
     }
 }
 
+/// Marks the outbox rows whose records the user could not have found.
+pub(super) async fn mark_unverified(client: &Client, timeline: &mut Timeline) {
+    let rows = timeline.events.iter().filter(|event| event.kind == "outbox");
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    for topic in rows.filter_map(|event| event.topic.clone()).collect::<BTreeSet<_>>() {
+        if let Ok(Ok(allowed)) = timeout_at(deadline, topic_operations(&client.admin(), &topic)).await
+            && allowed.is_none_or(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
+        {
+            continue;
+        }
+        let rows = timeline.events.iter_mut().filter(|one| one.kind == "outbox" && one.topic.as_ref() == Some(&topic));
+        rows.for_each(|row| row.state = Some("unverified"));
+        timeline.note(&format!("You cannot read topic {topic}, so its rows may well be published. Check your ACLs."));
+    }
+    if timeline.events.iter().any(|event| event.kind == "outbox" && event.state.is_none()) {
+        timeline.note("A row that is not found in topics is unpublished, or retention has removed its record.");
+    }
+}
+
 /// Bounds the time and the rows of all queries.
 struct Reader<'a> {
     deadline: Instant,
     room: usize,
+    lookup: &'a Lookup,
     timeline: &'a mut Timeline,
 }
 
@@ -61,9 +86,11 @@ impl Reader<'_> {
         None
     }
 
-    fn add(&mut self, source: &str, events: Vec<Event>) {
+    fn add(&mut self, source: &str, mut events: Vec<Event>) {
+        let is_cut = events.len() > ROWS_MAX;
+        events.retain(|event| !self.lookup.denied.hides(event.topic.as_deref()));
         let shown = events.len().min(ROWS_MAX).min(self.room);
-        if shown < events.len() {
+        if is_cut || shown < events.len() {
             self.timeline.note(&format!("Only {shown} rows of {source} are shown."));
         }
         self.room -= shown;
@@ -97,7 +124,8 @@ fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Eve
             None => ("pending", None),
         };
         let (partition, offset) = (Some(waiting.partition), Some(waiting.offset));
-        let mut own = Event { partition, offset, error: None, ..event("record", waiting.row) };
+        let topic = Some(waiting.row.source.clone());
+        let mut own = Event { topic, partition, offset, error: None, ..event("record", waiting.row) };
         match events.iter_mut().find(|event| event.position() == own.position() && next_offset(event).is_some()) {
             Some(event) => set(event, state, detail),
             None if waiting.is_match => {
@@ -111,7 +139,7 @@ fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Eve
 }
 
 fn event(kind: &'static str, row: Row) -> Event {
-    let Row { source, timestamp_ms, key, id, event_type, trace_id, payload, error } = row;
+    let Row { source, topic, timestamp_ms, key, id, event_type, trace_id, payload, error } = row;
     let summary = payload.map(|payload| shortened(&payload, 500));
-    Event { kind, source, timestamp_ms, key, id, event_type, trace_id, summary, error, ..Event::default() }
+    Event { kind, source, topic, timestamp_ms, key, id, event_type, trace_id, summary, error, ..Event::default() }
 }

@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 500;
 pub struct Event {
     /// `record`, `dead-letter`, `scheduled`, or `outbox` for a row whose record was not found.
     pub kind: &'static str,
-    /// A record's timestamp, or the time at which a scheduled event is due.
+    /// A record's timestamp, or the time at which a row was written or a scheduled event is due.
     pub timestamp_ms: Option<i64>,
     /// The topic or table.
     pub source: String,
@@ -34,12 +34,15 @@ pub struct Event {
     pub trace_id: Option<String>,
     /// The beginning of the value, or the columns of a table's change.
     pub summary: Option<String>,
-    /// A dead letter's state.
+    /// A dead letter's state, or `unverified` for an outbox row whose topic the user cannot read.
     pub state: Option<&'static str>,
     /// The reason for a dead letter, or for a scheduled event's failure.
     pub error: Option<String>,
     /// The groups and subscriptions that read its topic.
     pub consumers: Vec<Consumer>,
+    /// The topic of an event that was found in a database.
+    #[serde(skip)]
+    pub(super) topic: Option<String>,
     #[serde(skip)]
     pub(super) letter: Option<LetterId>,
     /// The group and the original record of a share group's dead letter.

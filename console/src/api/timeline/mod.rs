@@ -14,9 +14,11 @@ use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
+use pillion_broker::internal::DeniedTopics;
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::letters::States;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_client::internal::is_restricted;
 use pillion_client::{AdminError, Client};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -51,6 +53,8 @@ pub struct Lookup {
     pub connectors: Vec<Arc<ConnectorConfig>>,
     /// The subscriptions, for their databases.
     pub subscriptions: Vec<Arc<SubscriptionConfig>>,
+    /// The topics whose rows must not be shown.
+    pub denied: Arc<DeniedTopics>,
     /// The reason not to read any database.
     pub without_databases: Option<&'static str>,
 }
@@ -86,7 +90,7 @@ pub(super) async fn show(
     Extension(memory): Extension<Reservation>,
     Query(Parameters { q }): Query<Parameters>,
 ) -> Result<Json<Timeline>, ApiError> {
-    let is_denied = !api.watched.permits(Role::Administrator);
+    let is_denied = !api.watched.permits(Role::Operator);
     let lookup = Lookup {
         term: Lookup::parse_term(&q).map_err(ApiError::bad)?,
         topics: Vec::new(),
@@ -94,6 +98,7 @@ pub(super) async fn show(
         limit: CONSOLE_EVENTS_MAX,
         connectors: api.watched.connectors().into_iter().map(|one| one.config).collect(),
         subscriptions: api.watched.subscriptions().into_iter().map(|one| one.config).collect(),
+        denied: api.watched.viewer().denied(),
         without_databases: is_denied.then_some("that requires the Alter permission on the cluster"),
     };
     // The shared client would keep refreshing the metadata of every topic.
@@ -141,6 +146,10 @@ impl Lookup {
             timeline.note(&format!("The outbox, scheduled events and subscriptions' tables were not read: {reason}."));
         } else {
             databases::add(self, &listed, &mut timeline).await;
+            databases::mark_unverified(client, &mut timeline).await;
+        }
+        if is_restricted(&client.admin()).await {
+            timeline.note("Only the topics and groups that the ACLs let you see were searched.");
         }
         if timeline.omitted > 0 {
             timeline.note(&format!("Older matches in the busiest topics are not shown: {}.", timeline.omitted));

@@ -35,6 +35,11 @@ the new pod, and the rolling update would wait for that pod before it gave the l
 {{- $_ := set $settings "cluster.name" (printf "%s.%s" .Release.Namespace $name | trunc 63) }}
 {{- $_ := set $settings "min.insync.replicas" (ternary 2 1 (eq (int .Values.replicas) 3)) }}
 {{- end }}
+{{- $backup := .Values.backup | default dict }}
+{{- if or $backup.url $backup.claim }}
+{{- $_ := set $settings "backup.url" ($backup.url | default "/var/backups/pillion") }}
+{{- $_ := set $settings "backup.restore" ($backup.restore | default "if-empty") }}
+{{- end }}
 {{- range $key, $value := .Values.settings }}
 {{- $_ := set $settings $key $value }}
 {{- end }}

@@ -1,5 +1,6 @@
 {{- $name := include "pillion.name" . }}
 {{- $host := printf "$(POD_NAME).%s-pods.%s.svc" $name .Release.Namespace }}
+{{- $backup := .Values.backup | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -31,6 +32,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # Kubernetes' variables for Services would start with PILLION_, as settings do.
       enableServiceLinks: false
@@ -98,9 +102,16 @@ spec:
               valueFrom:
                 secretKeyRef: { name: {{ quote $url.secret }}, key: {{ $url.key | default "url" | quote }} }
             {{- end }}
+            {{- if .Values.passwordSecret }}
+            - { name: PGPASSFILE, value: /etc/pillion-postgres/pgpass }
+            {{- end }}
             {{- with .Values.env }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
+          {{- with $backup.secret }}
+          envFrom:
+            - secretRef: { name: {{ quote . }} }
+          {{- end }}
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: metrics, containerPort: 9181 }
@@ -129,14 +140,28 @@ spec:
             - { name: configuration, mountPath: /etc/pillion, readOnly: true }
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            {{- if .Values.passwordSecret }}
+            - { name: pgpass, mountPath: /etc/pillion-postgres, readOnly: true }
+            {{- end }}
             {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /etc/pillion-tls, readOnly: true }
             {{- end }}
+            {{- if $backup.claim }}
+            - { name: backups, mountPath: /var/backups/pillion }
+            {{- end }}
       volumes:
+        {{- with $backup.claim }}
+        - name: backups
+          persistentVolumeClaim: { claimName: {{ quote . }} }
+        {{- end }}
         - name: configuration
           configMap: { name: {{ $name }} }
         - name: scratch
           emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
+        {{- with .Values.passwordSecret }}
+        - name: pgpass
+          secret: { secretName: {{ quote . }}, defaultMode: 0440, items: [{ key: pgpass, path: pgpass }] }
+        {{- end }}
         {{- with .Values.tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }

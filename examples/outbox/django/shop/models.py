@@ -3,7 +3,6 @@
 from uuid import uuid4
 
 from django.db import models
-from django.db.models.functions import Now
 from trace_context import trace_context
 
 
@@ -19,7 +18,7 @@ class Outbox(models.Model):
     type = models.CharField(max_length=255)
     payload = models.JSONField(null=True)
     tracingspancontext = models.TextField(null=True, default=trace_context)
-    created_at = models.DateTimeField(db_default=Now())
+    created_at = models.DateTimeField(db_default=models.Func(function="clock_timestamp"))
 
     class Meta:
         db_table = "outbox"

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use deadpool_postgres::Transaction;
+use futures_util::FutureExt as _;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
@@ -219,6 +220,8 @@ impl Projection<'_> {
     }
 
     /// Waits for a record or the end of a partition, and takes along what has already arrived.
+    ///
+    /// It must not wait again once it holds a record, because a timeout would then drop that record.
     async fn next_batch(&self, consumer: &StreamConsumer, said: &mut Said) -> Batch {
         let mut batch = Batch::default();
         let mut received = consumer.recv().await;
@@ -240,9 +243,9 @@ impl Projection<'_> {
             if batch.count == BATCH_MAX {
                 return batch;
             }
-            match timeout(Duration::ZERO, consumer.recv()).await {
-                Ok(next) => received = next,
-                Err(_) => return batch,
+            match consumer.recv().now_or_never() {
+                Some(next) => received = next,
+                None => return batch,
             }
         }
     }
@@ -291,3 +294,6 @@ fn assign(consumer: &StreamConsumer, positions: &Positions) -> Result<()> {
     }
     Ok(consumer.assign(&assignment)?)
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use pillion_client::{Client, NewTopic};
 
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::signals;
 
 /// How long the cluster may take to make it, and to delete it.
@@ -14,7 +14,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// Measures with a new topic. It is deleted by a client of its own: the one that measured knows the topic, and asking
 /// about it once more would have the broker make it again.
 pub(super) async fn with<T>(
-    cluster: &ClusterFlags,
+    cluster: &ClientFlags,
     partitions: i32,
     measure: impl AsyncFnOnce(&Client, &str) -> Result<T>,
 ) -> Result<T> {
@@ -31,7 +31,7 @@ pub(super) async fn with<T>(
     Ok(measured)
 }
 
-async fn delete(cluster: &ClusterFlags, name: &str) -> Result<()> {
+async fn delete(cluster: &ClientFlags, name: &str) -> Result<()> {
     let client = cluster.connect().await?;
     let outcomes = client.admin().delete_topics(vec![name.to_owned()], PATIENCE).await?;
     client.shutdown().await;

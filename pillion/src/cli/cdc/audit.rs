@@ -28,7 +28,8 @@ Examples:
   pillion cdc audit --postgres URL --bootstrap H:9092 --capture tables --table public.customers --repair
 
 Use the connector's own settings, and keep the connector running. The exit code is 1 if a row is
-missing from its topic, is only in the topic, or has other values there.
+missing from its topic, is only in the topic, or has other values there. It is also 1 if a selected
+table, or every row of one, cannot be compared. Without --repair, the audit changes nothing.
 
 A row is \"unverifiable\" if retention may have removed its record, if it cannot be published, or if
 its record has an earlier Avro schema. Rows that change during the audit are not compared.")]
@@ -86,6 +87,13 @@ impl Audit {
                 "; --repair resynchronizes them".to_owned()
             };
             ensure!(differing.is_empty(), "the records differ from the rows of {names}{advice}");
+            findings.retain(|table| table.skipped.is_some() || table.equal == 0 && table.unverifiable > 0);
+            let names = Vec::from_iter(findings.iter().map(|table| table.table.to_string())).join(", ");
+            ensure!(
+                findings.is_empty(),
+                "no row of {} could be compared. If the rows are unverifiable, `pillion cdc resync TABLE` publishes them again",
+                escaped(&names)
+            );
             Ok(())
         })
     }
@@ -124,7 +132,7 @@ fn document(table: &TableAudit, was_resynchronized: bool) -> Value {
 fn write_findings(out: &mut impl Write, table: &TableAudit) -> io::Result<()> {
     let name = table.table.to_string();
     if let Some(reason) = &table.skipped {
-        return writeln!(out, "{}: not compared, because {reason}", escaped(&name));
+        return writeln!(out, "{}: not compared, because {}", escaped(&name), escaped(reason));
     }
     writeln!(out, "{}: {} equal", escaped(&name), table.equal)?;
     for (count, kind) in [(table.changed, "changed during the audit"), (table.unverifiable, "unverifiable")] {

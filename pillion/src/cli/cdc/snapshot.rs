@@ -87,10 +87,8 @@ pub(super) fn table_connector(
     });
     print_warnings(&layers)?;
     let (mut read, process) = (Configuration::read(layers, parts)?, configuration.process());
-    for (servers, security) in crate::cli::cluster_access::of_own_connectors(&mut read) {
-        process.direct(servers, security);
-    }
-    let mut chosen = listed(read, "default".to_owned());
+    read.direct_connectors(|servers, security| _ = process.direct(servers, security));
+    let mut chosen = listed(read, None);
     chosen.retain(|one| one.config.capture.is_enabled());
     if chosen.is_empty() {
         bail!(

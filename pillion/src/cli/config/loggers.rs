@@ -7,7 +7,7 @@ use clap::Args;
 use pillion_client::{Admin, ConfigChange, ConfigOperation, ConfigResource};
 use serde_json::{Map, Value};
 
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::text::{Table, or_dash};
 
@@ -36,7 +36,7 @@ pub(super) struct Loggers {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Loggers {

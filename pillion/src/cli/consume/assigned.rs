@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use pillion_client::{Admin, Assignment, Client, Consumer, ConsumerConfig, IsolationLevel, ListedOffset, Offset};
 use tokio_util::sync::CancellationToken;
 
+use super::expired::skip_expired;
 use super::limits::{record_counter, with_advice};
 use super::printing::Printer;
 use super::range::{Start, Stop};
@@ -50,15 +51,21 @@ pub(super) async fn read(
     consumer.assign(assignments?).await?;
     let stops: HashMap<(&str, i32), i64> =
         parts.iter().filter_map(|part| Some(((part.topic.as_str(), part.partition), part.stop?))).collect();
+    let end_of =
+        |topic: &str, partition| Some(parts.iter().find(|it| it.topic == topic && it.partition == partition)?.end);
     let mut unfinished = parts.iter().peekable();
     while printer.left > 0 {
         while unfinished.next_if(|part| is_at_end(&consumer, part)).is_some() {}
         if range.to.is_some() && unfinished.peek().is_none() {
             break;
         }
-        let records = tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            records = consumer.poll(POLL_WAIT) => records.map_err(with_advice)?,
+        let records = match stop.run_until_cancelled(consumer.poll(POLL_WAIT)).await {
+            None => return Ok(()),
+            Some(Err(error)) if matches!(range.from, Start::Beginning | Start::Time(_)) => {
+                skip_expired(client, &mut consumer, error, end_of).await?;
+                continue;
+            }
+            Some(polled) => polled.map_err(with_advice)?,
         };
         let mut stdout = BufWriter::new(std::io::stdout().lock());
         for record in &records {

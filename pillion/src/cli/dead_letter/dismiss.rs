@@ -28,9 +28,9 @@ pub(super) struct Dismiss {
 
 impl Dismiss {
     pub(super) fn execute(self) -> Result<()> {
-        let connector = self.letters.connector()?;
+        let connectors = self.letters.connectors()?;
         process::run(Kind::Tool, async {
-            let selection = self.letters.select(connector.as_ref()).await?;
+            let selection = self.letters.select(&connectors).await?;
             let (client, topic) = (&selection.client, &selection.topic);
             let mut resolver = Resolver::open(client, topic, held_bytes_max()).await?;
             let mut report = Report::new(self.json);

@@ -11,7 +11,7 @@ use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, LetterState,
 use pillion_cdc::outbox::DeadLetter;
 use pillion_client::{Assignment, Client, ConsumedRecord, IsolationLevel, Offset};
 
-use crate::cli::consume::{budget_share, consumer_config, consumer_limits, with_advice};
+use crate::cli::consume::{budget_share, consumer_config, consumer_limits, skip_expired, with_advice};
 
 /// How long one poll waits for records.
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -183,7 +183,15 @@ pub(super) async fn scan(
     consumer.assign(assignments).await?;
     let places: HashSet<&Place> = places.iter().collect();
     while left.iter().any(|(partition, stop)| consumer.position(topic, *partition).is_none_or(|at| at < *stop)) {
-        for record in consumer.poll(POLL_WAIT).await.map_err(with_advice)? {
+        let records = match consumer.poll(POLL_WAIT).await {
+            Err(error) if places.is_empty() => {
+                let end_of = |_: &str, partition| ends.iter().find(|it| it.partition == partition)?.offset;
+                skip_expired(client, &mut consumer, error, end_of).await?;
+                continue;
+            }
+            polled => polled.map_err(with_advice)?,
+        };
+        for record in records {
             let one = Found { record };
             if places.is_empty() || places.contains(&one.place()) {
                 each(one).await?;

@@ -5,12 +5,13 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use pillion_cdc::internal::letters::Owner;
 use pillion_client::Client;
 
 use super::DEFAULT_TOPIC;
 use crate::cli::cluster::{Cluster, ClusterFlags};
+use crate::cli::configured::Configured;
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
-use crate::cli::status::configured::Configured;
 use crate::cli::text::escaped;
 
 #[derive(Debug, Args)]
@@ -18,19 +19,32 @@ pub(super) struct LocationFlags {
     /// Dead-letter topic [default: the connector's, or outbox.dead-letter]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Use this connector of the configuration [default: the first with an outbox]
+    /// Use this connector's topic, and list only its letters [default: all in the first outbox's topic]
     #[arg(long, value_name = "NAME")]
     connector: Option<String>,
+    /// The connector's database, as for `dead-letter replay`
+    #[arg(long, value_name = "URL")]
+    postgres: Option<String>,
     #[command(flatten)]
     configuration: ConfigurationFlags,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
+pub(super) struct Location {
+    pub(super) client: Client,
+    pub(super) topic: String,
+    /// The connector that `--connector` names.
+    pub(super) owner: Option<Owner>,
+}
+
 impl LocationFlags {
-    /// Returns the client and the topic.
-    pub(super) async fn connect(&self) -> Result<(Client, String)> {
-        let source = SourceFlags { connector: self.connector.clone(), ..SourceFlags::default() };
+    pub(super) async fn connect(&self) -> Result<Location> {
+        let source = SourceFlags {
+            connector: self.connector.clone(),
+            postgres: self.postgres.clone(),
+            ..SourceFlags::default()
+        };
         let inherited = Vec::from_iter(std::env::var_os("PILLION_CONFIG").map(PathBuf::from));
         let (connectors, mut cluster) = match Configured::read(&self.cluster, &source, &self.configuration) {
             Ok((configured, cluster)) => (configured.connectors, cluster),
@@ -51,6 +65,11 @@ impl LocationFlags {
             cluster = Cluster::of_connector(config);
         }
         let topic = self.topic.as_deref().or(connector.map(|it| &*it.dead_letter_topic)).unwrap_or(DEFAULT_TOPIC);
-        Ok((cluster.connect().await?, topic.to_owned()))
+        let client = cluster.connect().await?;
+        let owner = match connector {
+            Some(config) if self.connector.is_some() => Some(Owner::of(&client, config).await),
+            _ => None,
+        };
+        Ok(Location { client, topic: topic.to_owned(), owner })
     }
 }

@@ -61,24 +61,24 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn execute(self) -> Result<()> {
-        let connector = self.letters.connector()?;
-        match (&self.letters.topic, &connector) {
+        let connectors = self.letters.connectors()?;
+        match (&self.letters.topic, connectors.first()) {
             (None, None) => {
                 bail!("name the connector with --config or --postgres, or a share group's letters with --topic")
             }
             (None, Some(config)) if config.capture.is_enabled() => bail!(TABLE_CHANGE),
-            _ => process::run(Kind::Tool, self.replay_selected(connector.as_ref())),
+            _ => process::run(Kind::Tool, self.replay_selected(&connectors)),
         }
     }
 
-    async fn replay_selected(&self, connector: Option<&ConnectorConfig>) -> Result<()> {
-        let selection = self.letters.select(connector).await?;
+    async fn replay_selected(&self, connectors: &[ConnectorConfig]) -> Result<()> {
+        let selection = self.letters.select(connectors).await?;
         let (client, topic) = (&selection.client, &selection.topic);
         let mut resolver = match self.dry_run {
             true => Resolver::dry_run(client, topic, held_bytes_max()),
             false => Resolver::open(client, topic, held_bytes_max()).await?,
         };
-        if let Some(warning) = resolver.warning().filter(|_| connector.is_some()) {
+        if let Some(warning) = resolver.warning().filter(|_| !connectors.is_empty()) {
             writeln!(std::io::stderr(), "warning: {warning}")?;
         }
         let mut report = Report::new(self.json);
@@ -91,7 +91,7 @@ impl Replay {
                     continue;
                 }
                 let place = one.place().to_string();
-                match self.replay(&mut resolver, connector, &one).await {
+                match self.replay(&mut resolver, selection.writer(connectors, &one), &one).await {
                     Ok(done) => {
                         let letter = Letter(&one.record);
                         let what = letter.event_id().unwrap_or(letter.group().map_or("a row", |_| "a record"));

@@ -1,7 +1,10 @@
 //! The letters that `replay` and `dismiss` act on.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
+use pillion_cdc::internal::letters::slot_of;
 use pillion_cdc::{ConnectorConfig, outbox};
 use pillion_client::Client;
 
@@ -16,7 +19,7 @@ pub(super) struct SelectionFlags {
     /// Positions, as `pillion dead-letter list` shows them
     #[arg(value_name = "PARTITION:OFFSET")]
     places: Vec<Place>,
-    /// Select every open letter, except those of other connectors than the configured one
+    /// Select every open letter, except those of other connectors than the configured ones
     #[arg(long)]
     pub(super) all: bool,
     /// Dead-letter topic [default: the connector's, or outbox.dead-letter]
@@ -31,24 +34,28 @@ pub(super) struct Selection {
     pub(super) topic: String,
     /// Each group fits into memory.
     pub(super) groups: Vec<Vec<Place>>,
-    /// With `--all`, the connector's name in its letters.
-    source: Option<String>,
+    /// Each connector's name in its letters; empty if only positions are selected and the slots tell them apart.
+    sources: Vec<String>,
 }
 
 impl SelectionFlags {
-    /// The configured connector that writes to the topic, or else the one with an outbox.
-    pub(super) fn connector(&self) -> Result<Option<ConnectorConfig>> {
+    /// The configured connectors that write to the topic, or else those with an outbox. They share their topic.
+    pub(super) fn connectors(&self) -> Result<Vec<ConnectorConfig>> {
         let mut chosen = self.connectors.configured()?;
         let rank = |config: &ConnectorConfig| {
             (self.topic.as_ref() == Some(&config.dead_letter_topic), !config.capture.is_enabled())
         };
-        let Some(best) = chosen.iter().map(|one| rank(&one.config)).max() else { return Ok(None) };
+        let Some(best) = chosen.iter().map(|one| rank(&one.config)).max() else { return Ok(Vec::new()) };
         chosen.retain(|one| rank(&one.config) == best);
-        Ok(Some(ConnectorsFlags::only(chosen)?.config))
+        let place = |config: &ConnectorConfig| (config.bootstrap_servers.clone(), config.dead_letter_topic.clone());
+        if chosen.iter().any(|one| place(&one.config) != place(&chosen[0].config)) {
+            chosen = vec![ConnectorsFlags::only(chosen)?];
+        }
+        Ok(chosen.into_iter().map(|one| one.config).collect())
     }
 
-    pub(super) async fn select(&self, connector: Option<&ConnectorConfig>) -> Result<Selection> {
-        let (cluster, topic) = match connector {
+    pub(super) async fn select(&self, connectors: &[ConnectorConfig]) -> Result<Selection> {
+        let (cluster, topic) = match connectors.first() {
             Some(config) => (Cluster::of_connector(config), config.dead_letter_topic.as_str()),
             None => (self.connectors.cluster_without_connector()?, DEFAULT_TOPIC),
         };
@@ -57,16 +64,26 @@ impl SelectionFlags {
         if let Some(missing) = self.places.iter().find(|place| !groups.iter().any(|group| group.contains(place))) {
             bail!("there is no record at {missing} of {topic}");
         }
-        let source = match connector {
-            Some(config) if self.all => Some(outbox::letters_source(config).await?),
-            _ => None,
-        };
-        Ok(Selection { client, topic, groups, source })
+        let mut sources = Vec::new();
+        let slots: BTreeSet<_> = connectors.iter().map(|config| &config.slot).collect();
+        if self.all || slots.len() < connectors.len() {
+            for config in connectors {
+                sources.push(outbox::letters_source(config).await?);
+            }
+        }
+        Ok(Selection { client, topic, groups, sources })
     }
 }
 
 impl Selection {
     pub(super) fn is_foreign(&self, one: &Found) -> bool {
-        self.source.as_ref().is_some_and(|own| one.letter().is_some_and(|letter| letter.source != *own))
+        !self.sources.is_empty() && one.letter().is_some_and(|letter| !self.sources.contains(&letter.source))
+    }
+
+    /// The connector that wrote a letter, or else the first, which will refuse it.
+    pub(super) fn writer<'a>(&self, connectors: &'a [ConnectorConfig], one: &Found) -> Option<&'a ConnectorConfig> {
+        let source = one.letter().map(|letter| letter.source).unwrap_or_default();
+        let by_slot = || connectors.iter().position(|config| config.slot == slot_of(&source));
+        connectors.get(self.sources.iter().position(|known| *known == source).or_else(by_slot).unwrap_or(0))
     }
 }

@@ -6,10 +6,85 @@ use anyhow::{Context, Result};
 use pillion_cdc::ConnectorConfig;
 use pillion_console::TraceStore;
 
+use super::address::KeptAddress;
+use super::plan::Plan;
 use crate::sidecar::Sidecar;
 
+pub(super) struct Banner {
+    server: String,
+    databases: String,
+    advice: String,
+    /// Whether the broker's first listener needs TLS or SASL.
+    is_secured: bool,
+}
+
+impl Banner {
+    /// Also writes the file of variables that the banner names.
+    pub(super) fn new(
+        Plan { server, isolation, configuration, databases, outside, .. }: &Plan,
+        address: Option<&KeptAddress>,
+    ) -> Result<Self> {
+        let mut databases: String = databases.iter().map(|name| format!("PostgreSQL  {server}{name}\n")).collect();
+        databases.extend(outside.iter().map(|url| format!("Outside     {url} is used as configured\n")));
+        databases.extend(isolation.ignored.iter().map(|name| format!("Ignored     {name} (see --keep)\n")));
+        let exports = isolation.variables.iter().map(|(variable, name)| format!("export {variable}={server}{name}"));
+        let exports = Vec::from_iter(exports);
+        let advice = match address {
+            _ if exports.is_empty() => {
+                "With a migration tool or several services, use `pillion init` and --config.".into()
+            }
+            Some(address) => {
+                let file = address.write_variables(&exports.join("\n"))?;
+                format!(
+                    "Give your services these variables, or run `. {}`:\n  {}",
+                    file.display(),
+                    exports.join("\n  ")
+                )
+            }
+            None => format!("Give your services these variables:\n  {}", exports.join("\n  ")),
+        };
+        let is_secured = configuration.broker.as_ref().is_some_and(|broker| {
+            let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
+            first != Some(pillion_broker::SecurityProtocol::Plaintext)
+        });
+        Ok(Self { server: server.clone(), databases, advice, is_secured })
+    }
+
+    pub(super) fn print(
+        &self,
+        sidecar: &Sidecar,
+        connector: Option<&ConnectorConfig>,
+        traces: Option<&TraceStore>,
+    ) -> Result<()> {
+        let settings = if self.is_secured { ", adding -F and a file with your TLS and SASL settings" } else { "" };
+        let address = sidecar.broker_address().context("the broker has no address")?;
+        let mut stdout = std::io::stdout().lock();
+        writeln!(stdout, "\n{}Kafka       {address}", self.databases)?;
+        if let Some(console) = sidecar.console_url() {
+            writeln!(stdout, "Console     {console}")?;
+            if let Some(endpoint) = traces.map(TraceStore::endpoint) {
+                writeln!(
+                    stdout,
+                    "Traces      {console}/#/traces
+
+To see your service's traces, start it with:
+  export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf"
+                )?;
+            }
+        }
+        writeln!(stdout, "\n{}\n", self.advice)?;
+        if let Some(connector) = connector {
+            let (write, topic) = example(&format!("{}{}", self.server, connector.postgres.database()), connector);
+            writeln!(stdout, "{write}\nRead it{settings}:\n  kcat -b {address} -C -t {topic}")?;
+            writeln!(stdout, "  pillion consume {topic} -b {address} --read-committed --json\n")?;
+        }
+        writeln!(stdout, "Press Ctrl-C to stop.")?;
+        Ok(stdout.flush()?)
+    }
+}
+
 /// The first steps: how to cause an event, and its topic.
-pub(super) fn example(url: &str, connector: &ConnectorConfig) -> (String, String) {
+fn example(url: &str, connector: &ConnectorConfig) -> (String, String) {
     if connector.capture.is_enabled() {
         let topic = format!("{}.SCHEMA.TABLE", connector.capture.topic_prefix());
         return (format!("Create a table with a primary key, and change a row:\n  psql '{url}'"), topic);
@@ -26,43 +101,6 @@ pub(super) fn example(url: &str, connector: &ConnectorConfig) -> (String, String
         "(id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', '{event_type}', '{{}}')"
     );
     (format!("Write an event:\n  psql '{url}' -c \"INSERT INTO {table} {row}\""), topic)
-}
-
-pub(super) fn print(
-    sidecar: &Sidecar,
-    url: &str,
-    (write, topic): &(String, String),
-    traces: Option<&TraceStore>,
-    is_secured: bool,
-) -> Result<()> {
-    let settings = if is_secured { ", adding -F and a file with your TLS and SASL settings" } else { "" };
-    let address = sidecar.broker_address().context("the broker has no address")?;
-    let mut stdout = std::io::stdout().lock();
-    writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
-    if let Some(console) = sidecar.console_url() {
-        writeln!(stdout, "Console     {console}")?;
-        if let Some(endpoint) = traces.map(TraceStore::endpoint) {
-            writeln!(
-                stdout,
-                "Traces      {console}/#/traces
-
-To see your service's traces, start it with:
-  export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf"
-            )?;
-        }
-    }
-    writeln!(
-        stdout,
-        "
-{write}
-Read it{settings}:
-  kcat -b {address} -C -t {topic}
-  pillion consume {topic} -b {address} --read-committed --json
-
-Press Ctrl-C to stop."
-    )?;
-    stdout.flush()?;
-    Ok(())
 }
 
 /// A plain name as SQL inside the shell's double quotes.

@@ -1,16 +1,22 @@
-//! The statements that `pillion dev` runs in its own database.
+//! The statements that `pillion dev` runs in one of its databases.
 
 use anyhow::Result;
-use pillion_cdc::TableName;
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, TableName};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::CancellationToken;
 
+use crate::cli::init::SCHEMA;
+
 /// PostgreSQL's `FirstNormalObjectId`. The databases that `initdb` creates have lower OIDs.
 const FIRST_USER_OID: u32 = 16384;
+const ATTACH: &str = "SELECT information_schema.pillion_dev_attach(relid) FROM pg_stat_user_tables";
 
 pub(super) struct Database {
     url: String,
+    /// Whether pillion's tables have their own schema. The database then has no triggers and no wrappers.
+    pub(super) is_project: bool,
     client: Client,
     closed: CancellationToken,
     /// The OID of the database that has the triggers.
@@ -36,18 +42,23 @@ pub(super) enum TableState {
 }
 
 impl Database {
-    /// Creates the database if it was left dropped, and installs the triggers.
-    pub(super) async fn open(url: &str) -> Result<Self> {
-        let (client, closed) = match connect(url, "postgres").await {
+    /// Creates the database if it is missing, and installs the triggers. `server` is a URL without a database.
+    pub(super) async fn open(server: &str, name: &str, is_project: bool) -> Result<Self> {
+        let url = format!("{server}{name}");
+        let (client, closed) = match connect(&url).await {
             Err(error) if error.code() == Some(&SqlState::INVALID_CATALOG_NAME) => {
-                connect(url, "template1").await?.0.batch_execute("CREATE DATABASE postgres").await?;
-                connect(url, "postgres").await?
+                let create = format!("CREATE DATABASE {}", quoted(name));
+                connect(&format!("{server}template1")).await?.0.batch_execute(&create).await?;
+                connect(&url).await?
             }
             connected => connected?,
         };
+        // The triggers of an earlier configuration stay in use.
+        let triggers = "SELECT FROM pg_event_trigger WHERE evtname = 'pillion_dev_created'";
+        let is_project = is_project && client.query(triggers, &[]).await?.is_empty();
         let copies = ["[]", "[]"].map(str::to_owned);
         let mut database =
-            Self { url: url.to_owned(), client, closed, oid: 0, was_replaced: false, watched: Vec::new(), copies };
+            Self { url, is_project, client, closed, oid: 0, was_replaced: false, watched: Vec::new(), copies };
         database.install_triggers().await?;
         database.oid = database.current_oid().await?;
         Ok(database)
@@ -62,7 +73,7 @@ impl Database {
     /// triggers and their state again.
     pub(super) async fn reconnect(&mut self) -> Result<bool> {
         if self.closed.is_cancelled() {
-            (self.client, self.closed) = connect(&self.url, "postgres").await?;
+            (self.client, self.closed) = connect(&self.url).await?;
         }
         let oid = self.current_oid().await?;
         let is_replaced = oid != self.oid;
@@ -70,7 +81,8 @@ impl Database {
             self.install_triggers().await?;
             self.attach().await?;
         }
-        for (table, copy) in ["claimed", "offsets"].into_iter().zip(&mut self.copies) {
+        let tables: &[&str] = if self.is_project { &[] } else { &["claimed", "offsets"] };
+        for (table, copy) in tables.iter().zip(&mut self.copies) {
             let table = format!("information_schema.pillion_dev_{table}");
             if is_replaced {
                 let rows = format!("SELECT * FROM json_populate_recordset(NULL::{table}, $1::text::json)");
@@ -84,7 +96,7 @@ impl Database {
         Ok(is_replaced)
     }
 
-    /// Whether the first database was dropped or renamed at some time.
+    /// Whether it may have replaced an earlier database, which only that of `initdb` cannot have.
     pub(super) fn is_recreated(&self) -> bool {
         self.was_replaced || self.oid >= FIRST_USER_OID
     }
@@ -95,6 +107,9 @@ impl Database {
     }
 
     async fn install_triggers(&self) -> Result<()> {
+        if self.is_project {
+            return Ok(());
+        }
         Ok(self.client.batch_execute(concat!(include_str!("triggers.sql"), include_str!("migrations.sql"))).await?)
     }
 
@@ -105,12 +120,17 @@ impl Database {
     }
 
     async fn attach(&self) -> Result<()> {
+        if self.is_project {
+            return Ok(());
+        }
         for (table, publication) in &self.watched {
             let insert = "INSERT INTO information_schema.pillion_dev_watched VALUES ($1, $2)";
             self.client.execute(insert, &[table, publication]).await?;
         }
-        let attach = "SELECT information_schema.pillion_dev_attach(relid) FROM pg_stat_user_tables";
-        Ok(self.client.batch_execute(attach).await?)
+        if self.watched.iter().any(|(table, _)| table.starts_with("public.")) {
+            self.client.batch_execute(include_str!("wrappers.sql")).await?;
+        }
+        Ok(self.client.batch_execute(ATTACH).await?)
     }
 
     /// A slot stays with a database that was renamed, where the connector cannot use it.
@@ -122,15 +142,50 @@ impl Database {
     }
 
     /// Creates a slot that is missing. Its stream begins with the rows that the publication's outboxes have.
-    pub(super) async fn create_slot(&self, slot: &str, publication: &str) -> Result<()> {
-        if self.client.query("SELECT FROM pg_replication_slots WHERE slot_name = $1", &[&slot]).await?.is_empty() {
-            // It must be committed before the slot exists.
-            let create = "SELECT information_schema.pillion_dev_try(
-                format('CREATE PUBLICATION %I WITH (publish = insert, publish_via_partition_root)', $1::text))";
-            self.client.execute(create, &[&publication]).await?;
+    pub(super) async fn create_slot(&self, config: &ConnectorConfig) -> Result<()> {
+        let ConnectorConfig { slot, publication, tables, .. } = config;
+        if self.slots().await?.contains(slot) {
+            return Ok(());
+        }
+        // It must be committed before the slot exists. Without triggers, it must cover an outbox that is created later.
+        let scope = if self.is_project { "FOR ALL TABLES" } else { "" };
+        if self.client.query("SELECT FROM pg_publication WHERE pubname = $1", &[publication]).await?.is_empty() {
+            let options = "publish = insert, publish_via_partition_root";
             self.client
-                .execute("SELECT information_schema.pillion_dev_create_slot($1, $2)", &[&slot, &publication])
+                .batch_execute(&format!("CREATE PUBLICATION {} {scope} WITH ({options})", quoted(publication)))
                 .await?;
+        }
+        let (find, parameter) = if self.is_project {
+            let find = "relid FROM pg_stat_user_tables WHERE schemaname || '.' || relname";
+            (find, tables.iter().map(ToString::to_string).collect())
+        } else {
+            ("relation FROM information_schema.pillion_dev_outboxes WHERE publication", vec![publication.clone()])
+        };
+        let find = format!("SELECT ARRAY(SELECT DISTINCT {find} = ANY ($1))");
+        self.client.batch_execute(include_str!("slot.sql")).await?;
+        self.client.execute("SELECT pg_temp.pillion_dev_create_slot($1, $2, $3)", &[slot, &find, &parameter]).await?;
+        Ok(())
+    }
+
+    pub(super) async fn slots(&self) -> Result<Vec<String>> {
+        self.names("slot_name::text FROM pg_replication_slots WHERE database = current_database()").await
+    }
+
+    /// The server's databases, except those that PostgreSQL and Prisma use themselves.
+    pub(super) async fn databases(&self) -> Result<Vec<String>> {
+        self.names("datname::text FROM pg_database WHERE NOT datistemplate AND datname !~ '^postgres$|^prisma_'").await
+    }
+
+    async fn names(&self, query: &str) -> Result<Vec<String>> {
+        Ok(self.client.query_one(&format!("SELECT ARRAY(SELECT {query} LIMIT 100)"), &[]).await?.try_get(0)?)
+    }
+
+    /// Gives a subscription the tables that it had under another name, such as `dev`.
+    pub(super) async fn hand_over(&self, SubscriptionConfig { name, table, .. }: &SubscriptionConfig) -> Result<()> {
+        let owner = TableName { name: format!("{}_owner", table.name), ..table.clone() };
+        if self.state_of(&owner).await? == TableState::Marked {
+            let update = format!("UPDATE {}.{} SET name = $1", quoted(&owner.schema), quoted(&owner.name));
+            self.client.execute(&update, &[name]).await?;
         }
         Ok(())
     }
@@ -150,23 +205,32 @@ impl Database {
 
     /// Returns or removes the tables that were set aside for Prisma.
     pub(super) async fn settle(&self) -> Result<()> {
+        if self.is_project {
+            return Ok(());
+        }
         Ok(self.client.batch_execute("SELECT information_schema.pillion_dev_settle()").await?)
     }
 
     /// The copies of the tables that had rows when they gave way to a migration.
     pub(super) async fn replaced_tables(&self) -> Result<Vec<String>> {
-        let query = "SELECT ARRAY(SELECT oid::regclass::text FROM pg_class
-            WHERE relnamespace = to_regnamespace('pillion_replaced') AND relkind = 'r' ORDER BY oid DESC LIMIT 100)";
-        Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
+        let query = "oid::regclass::text FROM pg_class
+            WHERE relnamespace = to_regnamespace('pillion_replaced') AND relkind = 'r' ORDER BY oid DESC";
+        self.names(query).await
     }
 
     pub(super) async fn state_of(&self, table: &TableName) -> Result<TableState> {
-        let query = "SELECT CASE WHEN relation IS NOT NULL
-                THEN starts_with(obj_description(relation, 'pg_class'), 'pillion: ') IS TRUE END,
-            CASE WHEN to_regnamespace(quote_ident($1)) IS NULL OR ($1 = 'public' AND to_regnamespace('pillion_aside') IS NOT NULL) THEN true
-                ELSE (SELECT is_created FROM information_schema.pillion_dev_claimed WHERE name = $1 || '.' || $2) END
-            FROM to_regclass(quote_ident($1) || '.' || quote_ident($2)) relation";
-        let row = self.client.query_one(query, &[&table.schema, &table.name]).await?;
+        let is_awaited = if self.is_project {
+            &format!("nullif($1 <> '{SCHEMA}', false)")
+        } else {
+            "CASE WHEN to_regnamespace(quote_ident($1)) IS NULL OR ($1 = 'public' AND to_regnamespace('pillion_aside') IS NOT NULL) THEN true
+                ELSE (SELECT is_created FROM information_schema.pillion_dev_claimed WHERE name = $1 || '.' || $2) END"
+        };
+        let query = format!(
+            "SELECT CASE WHEN relation IS NOT NULL
+                THEN starts_with(obj_description(relation, 'pg_class'), 'pillion: ') IS TRUE END, {is_awaited}
+            FROM to_regclass(quote_ident($1) || '.' || quote_ident($2)) relation"
+        );
+        let row = self.client.query_one(&query, &[&table.schema, &table.name]).await?;
         Ok(match (row.try_get(0)?, row.try_get(1)?) {
             (Some(true), _) => TableState::Marked,
             (Some(false), _) => TableState::Unmarked,
@@ -217,10 +281,14 @@ impl Database {
     }
 }
 
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
 /// The token is cancelled when the connection ends.
-async fn connect(url: &str, database: &str) -> Result<(Client, CancellationToken), tokio_postgres::Error> {
+async fn connect(url: &str) -> Result<(Client, CancellationToken), tokio_postgres::Error> {
     let mut config: tokio_postgres::Config = url.parse()?;
-    config.dbname(database).application_name("pillion").options("-c lock_timeout=500ms -c statement_timeout=30s");
+    config.application_name("pillion").options("-c lock_timeout=500ms -c statement_timeout=30s");
     let (client, connection) = config.connect(NoTls).await?;
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();

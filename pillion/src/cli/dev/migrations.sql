@@ -54,13 +54,20 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema SET appli
 DECLARE
     it record;
     query text := lower(current_query());
+    qualifier text;
 BEGIN
     IF tag = 'CREATE TABLE' THEN
         -- The plain search comes first, because a query with hundreds of tables is examined for each of them.
         FOR it IN SELECT * FROM pillion_dev_provided WHERE strpos(query, lower(relname)) > 0 LOOP
-            PERFORM pillion_dev_remove(ARRAY[it.relation]) WHERE pillion_dev_introduces(
-                format('create\s+table\s+("?%s"?\.)%s', regexp_replace(it.nspname, '\W', '\\\&', 'g'),
-                    CASE WHEN it.nspname = default_schema THEN '?' END), it.relname);
+            qualifier := format('("?%s"?\.)%s', regexp_replace(it.nspname, '\W', '\\\&', 'g'),
+                CASE WHEN it.nspname = default_schema THEN '?' END);
+            PERFORM pillion_dev_remove(ARRAY[it.relation]) WHERE pillion_dev_introduces('create\s+table\s+' || qualifier, it.relname);
+            -- An ORM sends the statement alone. A script would get the warning once for each of its tables.
+            IF it.relation IN (SELECT relation FROM pillion_dev_outboxes) AND query !~ ';\s*\S'
+                AND pillion_dev_introduces('if\s+not\s+exists\s+' || qualifier, it.relname)
+            THEN
+                RAISE WARNING 'pillion dev has already created %. To create it yourself, begin with `pillion init`', it.name;
+            END IF;
         END LOOP;
         RETURN;
     END IF;
@@ -92,25 +99,8 @@ DO $$ BEGIN
             WHEN TAG IN ('CREATE TABLE', 'CREATE PUBLICATION', 'ALTER PUBLICATION') EXECUTE FUNCTION pillion_dev_before();
         ALTER EVENT TRIGGER pillion_dev_before ENABLE ALWAYS;
         ALTER EXTENSION plpgsql ADD EVENT TRIGGER pillion_dev_before;
-        -- Alembic and Prisma compare the database with the models before they change anything, so no trigger can notice
-        -- them. Each calls one of these functions first. The replacements below call the originals.
-        ALTER FUNCTION pg_catalog.pg_table_is_visible RENAME TO pillion_dev_table_is_visible;
-        ALTER FUNCTION pg_catalog.version RENAME TO pillion_dev_version;
     END IF;
 END $$;
-
--- SQLAlchemy's list of tables omits the provided ones once Alembic has created its own table, which it does first.
-CREATE OR REPLACE FUNCTION pg_catalog.pg_table_is_visible(oid) RETURNS boolean
-LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE AS $$
-BEGIN
-    IF $1 >= 16384 AND strpos(current_query(), 'pg_catalog.pg_class.relpersistence') > 0 THEN
-        IF to_regclass('alembic_version') IS NOT NULL AND $1 IN (SELECT relation FROM information_schema.pillion_dev_provided) THEN
-            RETURN false;
-        END IF;
-    END IF;
-    RETURN pg_catalog.pillion_dev_table_is_visible($1);
-END $$;
-GRANT SELECT ON pillion_dev_provided TO PUBLIC;
 
 -- Moves the provided tables of a schema to another, either all whose names are free there or none.
 CREATE OR REPLACE FUNCTION pillion_dev_move(source name, target name) RETURNS void
@@ -137,23 +127,6 @@ BEGIN
                 RETURN;
         END;
     END LOOP;
-END $$;
-
--- Prisma refuses a schema with any table that its migrations have not created, and nothing can hide one from it. This is
--- the first query of its schema engine, whatever the command, so the tables are only set aside.
-CREATE OR REPLACE FUNCTION pg_catalog.version() RETURNS text
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema AS $$
-BEGIN
-    IF current_query() LIKE 'SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(),%'
-        AND NOT current_setting('transaction_read_only')::boolean
-    THEN
-        -- It is held until Prisma disconnects.
-        PERFORM pg_advisory_lock_shared(hashtext('pillion_aside'));
-        -- No table is recreated in public while this schema exists.
-        PERFORM pillion_dev_try('CREATE SCHEMA pillion_aside');
-        PERFORM pillion_dev_move('public', 'pillion_aside');
-    END IF;
-    RETURN pillion_dev_version();
 END $$;
 
 -- Copies scheduled or received events into a table's successor, in order and by column name. Returns false, and copies
@@ -200,8 +173,10 @@ BEGIN
     END IF;
     FOR it IN SELECT relation, successor, obj_description(successor, 'pg_class') = obj_description(relation, 'pg_class')
             AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND attidentity <> '') AS has_same_events
-        FROM pillion_dev_provided, to_regclass('public.' || quote_ident(relname)) successor
-        WHERE nspname = 'pillion_aside' AND successor IS NOT NULL
+        -- to_regclass could find a table whose comment this snapshot lacks.
+        FROM pillion_dev_provided JOIN (SELECT oid::regclass AS successor, relname FROM pg_class
+            WHERE relnamespace = to_regnamespace('public')) created USING (relname)
+        WHERE nspname = 'pillion_aside'
     LOOP
         IF (CASE WHEN it.has_same_events THEN pillion_dev_copy(it.relation, it.successor) END) THEN
             EXECUTE format('TRUNCATE %s', it.relation);
@@ -220,35 +195,3 @@ END $$;
 SELECT pillion_dev_try('SELECT pillion_dev_settle()');
 -- Earlier builds recorded the tables that they had set aside as the developer's.
 DELETE FROM pillion_dev_claimed WHERE is_created AND name IN (SELECT name FROM pillion_dev_provided);
-
--- Replaces the slot that was dropped with the database. A migration may have written events already, which the new slot
--- would omit, so they are written again. The locks keep a row from being both rewritten and streamed.
-CREATE OR REPLACE FUNCTION pillion_dev_create_slot(slot name, of_publication text) RETURNS void
-LANGUAGE plpgsql SET search_path = information_schema SET session_replication_role = replica AS $$
-DECLARE
-    locked regclass[] := ARRAY(SELECT DISTINCT relation FROM pillion_dev_outboxes WHERE publication = of_publication);
-    it record;
-BEGIN
-    FOR it IN SELECT unnest(locked) AS relation LOOP
-        EXECUTE format('LOCK %s IN EXCLUSIVE MODE', it.relation);
-    END LOOP;
-    PERFORM pg_create_logical_replication_slot(slot, 'pgoutput');
-    BEGIN
-        FOR it IN SELECT DISTINCT relation, CASE relkind WHEN 'r' THEN 'ONLY' END AS scope,
-                (SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
-                    WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped AND attgenerated = '') AS columns
-            FROM pillion_dev_outboxes JOIN pg_class ON oid = relation WHERE publication = of_publication
-        LOOP
-            IF it.relation <> ALL (locked) THEN
-                RAISE 'table % was created together with the slot, so both are examined again', it.relation;
-            END IF;
-            PERFORM pillion_dev_attach(it.relation);
-            EXECUTE format('WITH taken AS (DELETE FROM %s %s RETURNING *)
-                INSERT INTO %2$s (%3$s) OVERRIDING SYSTEM VALUE SELECT %3$s FROM taken', it.scope, it.relation, it.columns);
-        END LOOP;
-    EXCEPTION WHEN OTHERS OR query_canceled THEN
-        -- A rollback does not remove a slot.
-        PERFORM pg_drop_replication_slot(slot);
-        RAISE;
-    END;
-END $$;

@@ -3,25 +3,28 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use futures_util::future::{join_all, select_all};
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::{apply_schedule, schedule_statements, schedule_status};
+use pillion_cdc::internal::{Backoff, apply_schedule, schedule_statements, schedule_status};
 use pillion_cdc::outbox::{self, Setup, Source};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use super::connector::DevConnector;
 use super::database::{Database, TableState};
-use super::subscription::DevSubscription;
-use crate::sidecar::Sidecar;
+use super::subscription;
+use crate::sidecar::{Name, Part, Parts, Sidecar};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time without a change of the schema after which a migration counts as finished.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// The connectors and subscriptions that use the embedded database.
+/// The connectors and subscriptions that use one embedded database.
 pub(super) struct Repair {
     database: Database,
     connectors: Vec<DevConnector>,
-    subscriptions: Vec<DevSubscription>,
+    subscriptions: Vec<Name>,
+    /// Whether the developer has not asked for the subscription, so that it yields to their own table.
+    is_implicit: bool,
     /// The schema's version, and the time at which it was first seen.
     schema: (Option<i64>, Instant),
     /// The version for which the tables were last recreated, and the indexes of the connectors that may be restarted.
@@ -30,18 +33,26 @@ pub(super) struct Repair {
     replaced: Vec<String>,
     /// Whether the database was recreated, and some connector is not prepared for that yet.
     lacks_slots: bool,
+    backoff: Backoff,
 }
 
 impl Repair {
-    pub(super) fn new(database: Database, connectors: Vec<DevConnector>, subscriptions: Vec<DevSubscription>) -> Self {
+    pub(super) fn new(
+        database: Database,
+        connectors: Vec<DevConnector>,
+        subscriptions: Vec<Name>,
+        is_implicit: bool,
+    ) -> Self {
         Self {
             database,
             connectors,
             subscriptions,
+            is_implicit,
             schema: (None, Instant::now()),
             repaired: (None, Vec::new()),
             replaced: Vec::new(),
             lacks_slots: false,
+            backoff: Backoff::default(),
         }
     }
 
@@ -49,42 +60,44 @@ impl Repair {
         self.connectors.first().map(|connector| &connector.config)
     }
 
-    pub(super) fn has_started(&self) -> bool {
+    pub(super) fn has_started(&self, parts: &mut Parts) -> bool {
         self.connectors.iter().all(DevConnector::has_started)
-            && !self.subscriptions.iter().any(DevSubscription::is_starting)
+            && !parts.named(&self.subscriptions).any(|part| subscription::is_starting(part))
     }
 
-    /// Runs until a part of the sidecar fails that cannot be restarted.
-    pub(super) async fn run(&mut self, sidecar: &mut Sidecar) -> Result<()> {
-        let mut logged = None;
-        loop {
-            let waiting = async {
-                tokio::select! {
-                    ended = sidecar.ended() => return ended,
-                    () = self.database.closed() => self.subscriptions.iter().for_each(DevSubscription::stand_by),
-                }
-                sidecar.ended().await
-            };
-            if let Ok(ended) = timeout(CHECK_INTERVAL, waiting).await
-                && !self.connectors.iter_mut().any(|connector| connector.take_over(sidecar))
-            {
+    /// Runs until a part of the sidecar fails that cannot be restarted. `watched` has the names of the databases.
+    pub(super) async fn run(all: &mut [Self], watched: &[String], sidecar: &mut Sidecar) -> Result<()> {
+        let mut known = Vec::new();
+        while !all.is_empty() {
+            let check_at = Instant::now() + CHECK_INTERVAL;
+            let closed = select_all(all.iter().map(|it| Box::pin(it.database.closed())));
+            if let Ok(index) = timeout_at(check_at, closed).await.map(|(_, index, _)| index) {
+                // In a recreated database, they would start without their offsets before the next check.
+                join_all(sidecar.parts.named(&all[index].subscriptions).map(Part::hold)).await;
+            }
+            if let Ok(ended) = timeout_at(check_at, sidecar.ended()).await {
                 return ended;
             }
-            let reason = self.check().await.err().map(|error| format!("{error:#}"));
-            if reason.is_some() && reason != logged {
-                tracing::warn!(reason, "the tables of `pillion dev` cannot be checked or recreated");
+            for repair in &mut *all {
+                match repair.check(&mut sidecar.parts).await.map_err(|error| format!("{error:#}")) {
+                    Err(reason) if repair.backoff.should_log(&reason) => {
+                        tracing::warn!(reason, "the tables of `pillion dev` cannot be checked or recreated");
+                    }
+                    Err(_) => {}
+                    Ok(()) => repair.backoff = Backoff::default(),
+                }
             }
-            logged = reason;
+            let Ok(databases) = all[0].database.databases().await else { continue };
+            for database in databases.iter().filter(|name| !watched.contains(name) && !known.contains(*name)) {
+                let fix = format!("Let your tests use {} (see docs/testing.md)", watched.join(" or "));
+                tracing::warn!(database, "this database is not configured, so it sends and receives no events. {fix}");
+            }
+            known = databases;
         }
+        sidecar.ended().await
     }
 
-    pub(super) async fn stop(mut self) {
-        for connector in &mut self.connectors {
-            connector.stop().await;
-        }
-    }
-
-    async fn check(&mut self) -> Result<()> {
+    async fn check(&mut self, parts: &mut Parts) -> Result<()> {
         if self.database.reconnect().await? {
             tracing::warn!("the database was recreated, and is set up again");
             self.lacks_slots = true;
@@ -99,8 +112,8 @@ impl Repair {
             self.schema = (current, Instant::now());
         }
         let settled = current.filter(|_| self.schema.1.elapsed() >= SETTLE_TIME);
-        for subscription in &self.subscriptions {
-            subscription.check(&self.database, settled.is_some()).await?;
+        for part in parts.named(&self.subscriptions) {
+            subscription::check(part, &self.database, self.is_implicit, settled.is_some()).await?;
         }
         let Some(version) = settled else { return Ok(()) };
         if self.repaired.0 != settled {
@@ -116,7 +129,7 @@ impl Repair {
             self.repaired = (settled, complete);
         }
         for index in &self.repaired.1 {
-            self.connectors[*index].restart_if_fixed(version).await;
+            self.connectors[*index].restart_if_fixed(version, parts).await;
         }
         Ok(())
     }
@@ -141,13 +154,14 @@ async fn recreate_tables(database: &mut Database, connector: &ConnectorConfig) -
         }
     }
     if !missing.tables.is_empty() {
-        // This creates only tables. The event trigger publishes them.
+        // This creates only tables. The event trigger or a publication of all tables publishes them.
         outbox::apply(&connector.postgres, &missing, &Setup { is_polled: true, ..Setup::default() }).await?;
     }
     let Some(schedule) = schedule_status(&connector.status).filter(|_| is_complete) else { return Ok(is_complete) };
     if matches!(database.state_of(&schedule.table).await?, TableState::Missing | TableState::Dropped) {
         apply_schedule(connector, None).await?;
-    } else if let Some(outbox) = database.outbox_of(&schedule.table, &connector.tables).await?
+    } else if !database.is_project
+        && let Some(outbox) = database.outbox_of(&schedule.table, &connector.tables).await?
         && let Ok(create) = schedule_statements(connector, None)
     {
         database.replace_if_outdated(&schedule.table, outbox, &create.join("\n")).await?;

@@ -5,7 +5,7 @@ use clap::Args;
 use pillion_client::{ConfigChange, ConfigOperation, GroupSetting};
 use serde_json::{Value, json};
 
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::report::Report;
 use crate::cli::text::{Table, or_dash, write_json};
 use crate::cli::topic::assignment;
@@ -32,7 +32,7 @@ pub(super) struct Config {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Config {

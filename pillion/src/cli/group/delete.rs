@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::lag::offsets_of;
 use super::places::Place;
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::report::Report;
 
 /// Delete groups that have no members, with their committed offsets
@@ -27,7 +27,7 @@ pub(super) struct Delete {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Delete {
@@ -65,7 +65,7 @@ pub(super) struct DeleteOffsets {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl DeleteOffsets {

@@ -9,7 +9,7 @@ use pillion_client::{GroupEpochs, GroupMember, TopicPartition};
 use serde_json::{Value, json};
 
 use super::lag::{GroupLag, lag_counter, lag_of};
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::text::{Table, counted, escaped, or_dash, write_json};
 
 /// Show a group's members, and its offsets and lag by partition
@@ -31,7 +31,7 @@ pub(super) struct Describe {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Describe {

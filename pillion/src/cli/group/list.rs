@@ -6,7 +6,7 @@ use pillion_client::GroupListing;
 use serde_json::{Value, json};
 
 use super::lag::{GROUPS_MAX, lag_counter, lag_of};
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::text::{Table, or_dash, write_json};
 
 /// List groups with their type, state and lag
@@ -29,13 +29,14 @@ pub(super) struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl List {
     pub(super) async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
         let mut groups = client.admin().list_groups().await?;
+        crate::cli::cluster::note_restriction(&client, "groups").await;
         let is_wanted = |state: &str| self.states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state));
         groups.retain(|group| self.states.is_empty() || is_wanted(&group.state));
         groups.retain(|group| {

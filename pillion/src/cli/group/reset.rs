@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::delete::advised;
 use super::lag::{GroupLag, offsets_of};
 use super::places::Place;
-use crate::cli::cluster::ClusterFlags;
+use crate::cli::client::ClientFlags;
 use crate::cli::duration;
 use crate::cli::text::{Table, ago, or_dash, time_or_age, write_json};
 
@@ -65,7 +65,7 @@ pub(super) struct ResetOffsets {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl ResetOffsets {
@@ -109,6 +109,10 @@ impl ResetOffsets {
     /// What there is of the group; `None` when there is none yet.
     async fn group(&self, admin: &Admin) -> Result<Option<GroupLag>> {
         let is_there = admin.list_groups().await?.into_iter().any(|listed| listed.group_id == self.group);
+        if !is_there {
+            // Unlike the listing, this fails for a group that the ACLs hide.
+            admin.group_offsets(&self.group).await?;
+        }
         if is_there { offsets_of(admin, &self.group).await.map(Some) } else { Ok(None) }
     }
 

@@ -31,7 +31,8 @@ connector's own settings; the connector may keep running. The exit code is 1 if 
 repeated, or missing and not repaired.
 
 An absent event is \"unverifiable\", not missing, if retention, compaction, a row filter or
-on.error=skip could explain it, or if its row may predate the connector.
+on.error=skip could explain it, or if its row may predate the connector. A repair fails if it
+leaves out a row of a known gap, or one that retention.ms should have kept.
 
 Repaired events arrive out of order: after later events with the same key.")]
 pub(super) struct Audit {
@@ -104,6 +105,12 @@ async fn audit(one: &Chosen, options: &AuditOptions) -> Result<Findings> {
 /// The reason for a non-zero exit code.
 fn problem(findings: &Findings, is_repair: bool) -> Option<String> {
     let missing = findings.missing - findings.repaired;
+    if missing + findings.repeated == 0 && !findings.repair_failures.is_empty() {
+        return Some(
+            "the repair left out rows that may be missing; check them, and use `pillion outbox republish --id`"
+                .to_owned(),
+        );
+    }
     let advice = if missing > 0 && !is_repair { "; --repair publishes the missing events, out of order" } else { "" };
     (missing + findings.repeated > 0).then(|| format!("{missing} missing, {} repeated{advice}", findings.repeated))
 }

@@ -87,7 +87,7 @@ impl Init {
             }
             self.source.add_to(layers);
         })?;
-        let all = listed(configuration, "default".to_owned());
+        let all = listed(configuration, None);
         let mut connectors = all.into_iter().filter(|one| one.config.capture.is_enabled());
         match (connectors.next(), connectors.next()) {
             (Some(one), None) => check_database(&self.source, &one).map(|()| one.config),
@@ -97,7 +97,7 @@ impl Init {
     }
 }
 
-fn refuse(refusals: &[String], config: &ConnectorConfig) -> Result<()> {
+pub(in crate::cli) fn refuse(refusals: &[String], config: &ConnectorConfig) -> Result<()> {
     ensure!(refusals.is_empty(), "{}\nNothing was changed in {}.", refusals.join("\n"), config.postgres);
     Ok(())
 }

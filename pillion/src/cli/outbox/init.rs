@@ -6,11 +6,16 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use pillion_cdc::checks::{self, Verdict};
-use pillion_cdc::internal::{apply_schedule, schedule_statements, split_at_slot};
+use pillion_cdc::internal::{
+    apply_outbox, apply_schedule, outbox_statements, readiness, schedule_statements, split_at_slot,
+    trace_default_statement,
+};
 use pillion_cdc::outbox::{self, Setup, SetupInspection};
 use pillion_cdc::{ConnectorConfig, SourceMode, TableName};
+use pillion_console::internal::problems::DatabaseUsers;
 use serde_json::json;
 
+use crate::cli::exposure::warn_of_exposure;
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::process::{self, Kind};
 use crate::cli::text::{escaped, without_library_terms};
@@ -18,10 +23,13 @@ use crate::config::{POSTGRES_URL, Parts};
 
 /// The longest that the checks may delay a command which only prints the SQL.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Replaces "ready" if the start depends on the progress in the cluster.
+pub(in crate::cli) const CHECK_SLOT: &str =
+    "Run `pillion doctor` to check that the connector can continue from the existing slot.";
 
 /// Print or run the SQL that creates the outbox table, publication and replication slot
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_arg("capture", |flag| flag.hide(true)), after_help = "\
 Examples:
   pillion outbox init                                       print the SQL; needs no database
   pillion outbox init --table orders.outbox | psql URL      run it yourself
@@ -67,6 +75,9 @@ pub(super) struct Init {
         conflicts_with_all = ["role", "partitioned", "scheduled", "tables", "slot", "publication"]
     )]
     inbox: Option<TableName>,
+    /// Print one statement instead, which makes an existing outbox store the trace context of each insert
+    #[arg(long, conflicts_with_all = ["apply", "inbox", "only", "role", "partitioned"])]
+    trace_context: bool,
     /// Print only one part of the SQL
     #[arg(long, value_name = "PART", conflicts_with = "apply")]
     only: Option<Part>,
@@ -90,7 +101,7 @@ enum Interval {
 
 /// A part of the setup SQL.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(super) enum Part {
+pub(in crate::cli) enum Part {
     /// Everything but the slot; it can run in one transaction
     Migration,
     /// The replication slot; run it afterwards, outside a transaction
@@ -98,7 +109,7 @@ pub(super) enum Part {
 }
 
 /// The statements that `--only` selects.
-pub(super) fn select(only: Option<Part>, (migration, slot): (Vec<String>, Vec<String>)) -> Vec<String> {
+pub(in crate::cli) fn select(only: Option<Part>, (migration, slot): (Vec<String>, Vec<String>)) -> Vec<String> {
     match only {
         None => [migration, slot].concat(),
         Some(Part::Migration) => migration,
@@ -130,8 +141,9 @@ impl Init {
                     Some(table) => vec![apply_inbox(&config, table).await?],
                     None => apply(&config, &setup).await?,
                 };
-                let hint =
-                    |_| "The connector releases scheduled events only if schedule.table names their table.".to_owned();
+                let hint = |_| {
+                    "The connector releases scheduled events only if schedule.table names their table, or another such table.".to_owned()
+                };
                 summary.extend(self.scheduled.as_ref().map(hint));
                 text = summary.iter().map(|line| escaped(line) + "\n").collect();
                 Ok(())
@@ -141,7 +153,7 @@ impl Init {
             true => writeln!(stdout, "{}", json!({ "sql": sql, "applied": self.apply }))?,
             false => write!(stdout, "{text}")?,
         }
-        if !self.apply && self.inbox.is_none() && self.source.postgres.is_some() {
+        if !self.apply && !self.trace_context && self.inbox.is_none() && self.source.postgres.is_some() {
             process::run(Kind::Tool, warn_of_problems(&config, &setup))?;
         }
         Ok(())
@@ -152,7 +164,12 @@ impl Init {
         if let Some(table) = &self.inbox {
             return Ok((outbox::inbox_statements(table), Vec::new()));
         }
-        let (mut migration, slot) = split_at_slot(outbox::init_statements(&config.source(), setup));
+        if self.trace_context {
+            let statement = trace_default_statement(config)
+                .context("table.include.list has a regular expression; name the outbox with --table")?;
+            return Ok((vec![statement], Vec::new()));
+        }
+        let (mut migration, slot) = split_at_slot(outbox_statements(config, setup));
         match schedule_statements(config, self.role.as_deref()) {
             // The database may show which outbox is meant.
             Err(_) if self.apply => {}
@@ -167,6 +184,11 @@ impl Init {
             if !self.apply {
                 layers.add_default(POSTGRES_URL, crate::config::NO_DATABASE);
             }
+            // The top-level defaults would name another table, and a slot that nothing reads.
+            let needs_section = if self.trace_context { self.source.tables.is_empty() } else { layers.names_files() };
+            if needs_section && self.source.connector.is_none() && self.inbox.is_none() {
+                layers.select_only();
+            }
             self.source.add_to(layers);
             match &self.scheduled {
                 Some(Some(table)) => layers.add_flag("--scheduled", "schedule.table", table.to_string()),
@@ -174,7 +196,10 @@ impl Init {
                 None => {}
             }
         })?;
-        configuration.connector.context("the configuration has several connectors; name one with --connector")
+        configuration
+            .plain_connector()
+            .cloned()
+            .context("the configuration has several connectors; name one with --connector, or run `pillion setup`")
     }
 }
 
@@ -193,12 +218,12 @@ async fn warn_of_problems(config: &ConnectorConfig, setup: &Setup) -> Result<()>
 }
 
 /// Checks the database, sets it up, and returns the lines of a summary.
-async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
-    let (source, database) = (config.source(), &config.postgres);
+pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
+    let (database, mut needs_progress) = (&config.postgres, false);
     let before = outbox::inspect(config, setup).await?;
     require_none(&before.problems, config)?;
     // The outbox's last step only reports a role that cannot replicate yet, and says that everything else is set up.
-    let applied = outbox::apply(database, &source, setup).await;
+    let applied = apply_outbox(config, setup).await;
     let scheduled = apply_schedule(config, setup.role.as_deref()).await;
     applied?;
     scheduled?;
@@ -208,19 +233,26 @@ async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
             found.into_iter().filter(|one| one.verdict == Verdict::Failed).map(|one| one.message).collect()
         }
         false => {
-            let failures = checks::run(database, &source).await?;
-            failures.iter().map(ToString::to_string).collect()
+            let found = readiness(config).await?;
+            needs_progress =
+                found.needs_progress && before.objects.contains(&(format!("replication slot {}", config.slot), true));
+            found.failures.iter().map(ToString::to_string).collect()
         }
     };
     if !failures.is_empty() {
         let list: String = failures.iter().map(|failure| format!("\n  - {failure}")).collect();
         anyhow::bail!("{database} is not ready yet:{list}");
     }
-    Ok(summary(&before, config))
+    warn_of_exposure(DatabaseUsers { connectors: vec![("", config)], ..DatabaseUsers::default() }).await?;
+    let mut lines = summary(&before, config);
+    if needs_progress && let Some(last) = lines.last_mut() {
+        *last = CHECK_SLOT.to_owned();
+    }
+    Ok(lines)
 }
 
 /// Fails with the problems that keep `--apply` from changing anything.
-pub(super) fn require_none(problems: &[String], config: &ConnectorConfig) -> Result<()> {
+pub(in crate::cli) fn require_none(problems: &[String], config: &ConnectorConfig) -> Result<()> {
     anyhow::ensure!(
         problems.is_empty(),
         "{}\nNothing was changed in {}. Fix the above and run this command again, or omit --apply to print the SQL for \

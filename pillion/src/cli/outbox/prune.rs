@@ -24,9 +24,9 @@ Examples:
   pillion outbox prune --config pillion.toml --older-than 7d --every 1h
 
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
-is deleted while the connector lags. The rows of open dead letters are kept, and so are those that
-another slot or polling connector has not reached. If the letters cannot be read, rows that may be
-too large for a letter are kept. Unlike outbox.retention.ms, this also deletes rows that the
+is deleted while the connector lags, or while configured brokers cannot be read. The rows of open
+or expired dead letters and of a recorded gap are kept, and so are those that another slot or
+polling connector has not reached. Unlike outbox.retention.ms, this also deletes rows that the
 connector skipped or never received, so run `pillion outbox audit` first. A row's age comes from
 table.field.event.timestamp, the column created_at, or its commit time (track_commit_timestamp).
 
@@ -44,6 +44,9 @@ pub(super) struct Prune {
     /// Only report what would be deleted once the connector has caught up
     #[arg(long)]
     dry_run: bool,
+    /// Delete rows even if the brokers cannot be read, or dead letters have expired
+    #[arg(long)]
+    force: bool,
     /// Approximate number of rows to delete in one transaction
     #[arg(long, value_name = "ROWS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     batch: u32,
@@ -61,7 +64,7 @@ impl Prune {
         let options =
             PruneOptions { older_than: self.older_than, batch: self.batch, wait: self.wait, dry_run: self.dry_run };
         let Some(every) = self.every else {
-            return process::run(Kind::Tool, prune_all(&chosen, &capturing, &options, self.json));
+            return process::run(Kind::Tool, prune_all(&chosen, &capturing, &options, &self));
         };
         process::run(Kind::Conversation, async {
             let stop = signals::stop_on_signal()?;
@@ -69,7 +72,7 @@ impl Prune {
                 // What ends one round may have passed by the next one.
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
-                    outcome = prune_all(&chosen, &capturing, &options, self.json) => if let Err(error) = outcome {
+                    outcome = prune_all(&chosen, &capturing, &options, &self) => if let Err(error) = outcome {
                         tracing::warn!("{error:#}");
                     },
                 }
@@ -82,7 +85,8 @@ impl Prune {
     }
 }
 
-async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptions, is_json: bool) -> Result<()> {
+async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptions, flags: &Prune) -> Result<()> {
+    let has_cluster = flags.connectors.has_cluster();
     for one in chosen {
         for Chosen { name, config } in capturing {
             let captured = outbox::captured_outboxes(&one.config, config).await;
@@ -98,7 +102,8 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         let database = one.config.postgres.to_string();
         let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
         let others = Vec::from_iter(others.map(|it| &it.config));
-        let report = match prune_on_request(&one.config, &others, options).await.map_err(anyhow::Error::msg) {
+        let pruned = prune_on_request(&one.config, &others, options, has_cluster, flags.force).await;
+        let report = match pruned.map_err(anyhow::Error::msg) {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
             pruned => pruned?,
         };
@@ -107,7 +112,7 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         }
         let mut stdout = std::io::stdout().lock();
         for table in &report.tables {
-            match is_json {
+            match flags.json {
                 true => writeln!(stdout, "{}", document(one, table, options.dry_run))?,
                 false => write_pruned(&mut stdout, table, options.dry_run)?,
             }

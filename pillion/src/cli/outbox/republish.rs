@@ -4,7 +4,8 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::internal::republish_row;
+use pillion_cdc::internal::subscription::{SubscriptionConfig, remembered_for};
+use pillion_cdc::internal::{republish_row, republishes_older};
 use pillion_cdc::outbox::{self, Plan, RepublishError, RepublishFrom, Republished};
 use pillion_trace_context::causes;
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ For --from, stop the connector first. The records are the same as its own. Consu
 a second time, with the same id; an inbox table filters such duplicates.
 
 Rows are sent in commit order if the server knows it (--from LSN, or track_commit_timestamp).
-Otherwise they are ordered by created_at, the start of their transaction, so choose a --from TIME
+Otherwise they are ordered by created_at, which precedes their commit, so choose a --from TIME
 that is earlier by the length of your longest transaction.")]
 pub(super) struct Republish {
     #[command(flatten)]
@@ -37,6 +38,9 @@ pub(super) struct Republish {
     /// Publish only this event, after any newer ones with its key; the connector may keep running
     #[arg(long, value_name = "ID", conflicts_with = "from")]
     id: Option<String>,
+    /// Publish even rows that are older than a subscription's remembered ids, so that they take effect again
+    #[arg(long, conflicts_with = "id")]
+    force: bool,
     /// Only report what would be published
     #[arg(long)]
     dry_run: bool,
@@ -57,6 +61,9 @@ impl Republish {
             if !self.json {
                 write_plan(&one, from, &plan)?;
             }
+            if !self.dry_run && !self.force {
+                self.check_subscriptions(&one, from).await?;
+            }
             let done = match self.dry_run {
                 true => Republished::default(),
                 false => outbox::republish(&one.config, from).await?,
@@ -70,6 +77,31 @@ impl Republish {
                 count => bail!("{count} rows were skipped"),
             }
         })
+    }
+
+    /// A subscription that is known only by its group is assumed to have the default retention, and to read every topic:
+    /// the group has no offsets for a topic that was lost.
+    async fn check_subscriptions(&self, one: &Chosen, from: &RepublishFrom) -> Result<()> {
+        let (_, mut all) = self.connectors.with_subscriptions()?;
+        let client = Cluster::of_connector(&one.config).connect().await?;
+        for group in client.admin().list_groups().await.unwrap_or_default() {
+            if let Some(name) = group.group_id.strip_prefix("pillion-subscription-")
+                && all.iter().all(|it| it.name != name)
+            {
+                let mut assumed = SubscriptionConfig::new(name, one.config.postgres.clone());
+                assumed.pattern = Some(".*".to_owned());
+                all.push(assumed);
+            }
+        }
+        client.shutdown().await;
+        for config @ SubscriptionConfig { name, .. } in &all {
+            anyhow::ensure!(
+                !republishes_older(&one.config, from, remembered_for(config).await, config.topic_filter()).await?,
+                "some rows are older than the ids that subscription {name} remembers (deduplicate.retention.ms), so they \
+                 could take effect again. Nothing was published. Choose a later --from, or add --force"
+            );
+        }
+        Ok(())
     }
 
     async fn publish_row(&self, one: &Chosen) -> Result<()> {

@@ -38,9 +38,9 @@ impl Status {
         process::run(Kind::Tool, async {
             let mut asked = Vec::with_capacity(chosen.len());
             for one in chosen {
-                let health = outbox::health(&one.config).await?;
+                let mut health = outbox::health(&one.config).await?;
                 let schedule = inspect_schedule(&one.config).await?;
-                let open = open_letters(&one.config, &health).await;
+                let open = open_letters(&one.config, &mut health).await;
                 asked.push((one, health, schedule, open));
             }
             let mut stdout = std::io::stdout().lock();

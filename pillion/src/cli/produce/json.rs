@@ -36,6 +36,11 @@ pub(super) fn parse(line: &[u8]) -> Result<Fields, String> {
         let reason: String = without_position(&error).chars().take(200).collect();
         format!("{reason} at column {}; {EXPECTED}", error.column())
     })?;
+    // From 2001 to 2286 in seconds, but early 1970 in milliseconds.
+    if let Some(timestamp @ 1_000_000_000..10_000_000_000) = document.timestamp {
+        static WARNED: std::sync::Once = std::sync::Once::new();
+        WARNED.call_once(|| tracing::warn!("timestamp {timestamp} is in 1970; give milliseconds instead of seconds"));
+    }
     Ok(Fields { key: document.key, value: document.value, timestamp_ms: document.timestamp, headers: document.headers })
 }
 

@@ -1,63 +1,55 @@
 //! Whether a connector or a subscription runs, and why not. The sources are the process's console, the failures in its
 //! data directory, and the database, in that order.
 
-use pillion_cdc::checks::Verdict::{self, Failed, Passed, Warning};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::internal::{Activity, activity, blocking_row};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
+use pillion_console::internal::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, STATE_UNKNOWN};
+use pillion_console::internal::problems::{Problem, Subject};
 
 use super::console::{self, ConsoleAccess, Overview};
-use crate::backups::restored::{ON_HOLD, Restored};
+use super::look::Look;
+use crate::backups::restored::Restored;
+use crate::cli::configured::Configured;
 use crate::cli::duration;
 use crate::config::Process;
 use crate::failures;
 
-/// A verdict, and a state with its cause.
-pub(in crate::cli) type Condition = (Verdict, String);
-
-const UNKNOWN: &str = "not running. Start it with `pillion run` or `pillion cdc`. If it has failed or is paused, the cause \
-    is not known here; see its log";
-const SILENT: &str = "not responding: its process holds the slot, but has sent nothing for 5 s. Check whether the process \
-    is frozen or cut off from the database, and restart it";
-const CONNECTED: &str = "connected to the database, but whether it publishes is unknown. Set ui.listen to its console, or \
-    grant pg_monitor to the role";
-
-/// `None` if neither the process nor the database responds.
-pub(in crate::cli) async fn of_connector(config: &ConnectorConfig, process: &Process) -> Option<Condition> {
-    let overview = overview(process, &config.bootstrap_servers, &config.security).await;
-    let mut listed = overview.into_iter().flat_map(|overview| overview.connectors);
-    let Some(it) = listed.find(|it| it.is(config) && it.state != "standby") else {
-        return without_console(config, process, true).await;
+/// The state of a connector that no console reports on: `Ok` if it is connected and responsive, and `None` if the
+/// database does not respond. `may_peek` allows it to decode an idle slot, which a starting connector has to wait for.
+pub(in crate::cli) async fn without_console(
+    name: &str,
+    config: &ConnectorConfig,
+    process: &Process,
+    may_peek: bool,
+) -> Option<Result<(), Problem>> {
+    let subject = &Subject::named("connector", name);
+    let connected = |detail: &str| {
+        let problem = STATE_UNKNOWN.of(subject, detail).with_summary("connected to the database");
+        problem.with_fix("Set ui.listen to its console, or grant pg_monitor to the role.")
     };
-    let state = it.state.replace('_', " ");
-    Some(match (it.paused, it.last_error, it.prune_error) {
-        (Some(pause), ..) => (Failed, format!("failed: {}", pause.reason)),
-        _ if it.suspended_since_ms.is_some() => (Warning, "paused in the web console; resume it there".to_owned()),
-        (_, Some(error), _) => (Warning, format!("{state}: {error}")),
-        (.., Some(error)) => (Warning, format!("{state}, but the outbox cannot be pruned: {error}")),
-        _ => (if state == "streaming" { Passed } else { Warning }, state),
-    })
-}
-
-/// `may_peek` allows it to decode an idle slot, which a starting connector has to wait for.
-pub(super) async fn without_console(config: &ConnectorConfig, process: &Process, may_peek: bool) -> Option<Condition> {
-    let recorded = recorded(process, &config.postgres, &config.slot);
-    Some(match (activity(config).await, recorded) {
-        (Ok(Activity::Silent), _) => (Failed, SILENT.to_owned()),
-        (Ok(Activity::Responsive), None) => {
-            (Passed, "connected to the database; no console reports more (ui.listen)".to_owned())
-        }
-        (Ok(Activity::Connected), None) => (Warning, CONNECTED.to_owned()),
-        (Ok(Activity::Responsive | Activity::Connected), Some(cause)) => {
-            (Warning, format!("connected to the database; earlier it {cause}"))
-        }
-        (_, Some(cause)) => (Failed, cause),
+    Some(Err(match (activity(config).await, recorded(process, &config.postgres, &config.slot)) {
+        (Ok(Activity::Silent), _) => NOT_RUNNING
+            .of(subject, "its process holds the slot, but has sent nothing for 5 s")
+            .with_summary("not responding")
+            .with_fix("Check whether the process is frozen or cut off from the database, and restart it."),
+        (Ok(Activity::Responsive), None) => return Some(Ok(())),
+        (Ok(Activity::Connected), None) => connected("whether it publishes is unknown"),
+        (Ok(Activity::Responsive | Activity::Connected), Some(cause)) => connected(&format!("earlier it {cause}")),
+        (_, Some(cause)) => NOT_RUNNING.of(subject, cause),
         (Err(_), None) => return None,
-        _ if matches!(Restored::read(&process.data_directory), Ok(Some(_))) => (Warning, format!("on hold: {ON_HOLD}")),
-        _ if may_peek && let Some(error) = blocking_row(config).await => (Failed, format!("blocked: {error}")),
-        _ => (Warning, UNKNOWN.to_owned()),
-    })
+        _ if matches!(Restored::read(&process.data_directory), Ok(Some(_))) => {
+            RESTORE_ON_HOLD.of(subject, "the data directory was restored").with_summary("on hold").critical_if(false)
+        }
+        _ if may_peek && let Some(error) = blocking_row(config).await => {
+            NOT_RUNNING.of(subject, error.to_string()).with_summary("blocked")
+        }
+        _ => NOT_RUNNING
+            .of(subject, "if it has failed or is paused, only its log has the cause")
+            .with_fix("Start it with `pillion run` or `pillion cdc`.")
+            .critical_if(false),
+    }))
 }
 
 /// The failure that keeps a subscription from delivering, if its process has reported one.
@@ -77,8 +69,39 @@ pub(super) fn recorded(process: &Process, database: &PostgresUrl, object: &str) 
     Some(format!("{cause} (recorded {} ago)", duration::text(age)))
 }
 
-async fn overview(process: &Process, servers: &[String], security: &SecurityConfig) -> Option<Overview> {
+pub(super) async fn overview(process: &Process, servers: &[String], security: &SecurityConfig) -> Option<Overview> {
     let cluster =
         ClientConfig { bootstrap_servers: servers.to_vec(), security: security.clone(), ..ClientConfig::default() };
     ConsoleAccess::new(None, &cluster).at(process.console.clone()).overview().await
+}
+
+/// A problem for each connector and subscription that may not run, unless the console of `look` reports on it.
+pub(super) async fn problems(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
+    let (console, mut problems) = (look.and_then(|look| look.console.as_ref()), Vec::new());
+    for (name, config) in &configured.connectors {
+        // A look may have found that a URL alone means a table connector.
+        let found = look.iter().flat_map(|look| &look.connectors).find(|it| it.name == *name);
+        let config = found.map_or(config, |it| &it.config);
+        let known = look.and_then(|look| look.in_console(name, config));
+        if known.is_none_or(|it| it.state == "standby")
+            && let Some(Err(problem)) = without_console(name, config, &configured.process, may_peek).await
+            // A standby watches the connector that works.
+            && (known.is_none() || problem.code != STATE_UNKNOWN.name)
+        {
+            problems.push(problem);
+        }
+    }
+    for config @ SubscriptionConfig { name, .. } in &configured.subscriptions {
+        if !console.is_some_and(|console| console.subscriptions.iter().any(|it| it.name == *name)) {
+            let cause = recorded(&configured.process, &config.postgres, &config.table.to_string());
+            let subject = &Subject::named("subscription", name);
+            problems.push(match cause {
+                Some(cause) => NOT_RUNNING.of(subject, cause),
+                None => {
+                    STATE_UNKNOWN.of(subject, "no console reports it").with_fix("Run `pillion subscription status`.")
+                }
+            });
+        }
+    }
+    problems
 }

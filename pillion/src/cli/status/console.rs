@@ -8,6 +8,7 @@ use std::time::Duration;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
+use pillion_console::internal::problems::Problem;
 use pillion_console::internal::{Backups, CapturedTable, Pause, Schedule, Subscription};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -31,6 +32,8 @@ pub(super) struct Overview {
     #[serde(default)]
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) backups: Option<Backups>,
+    /// `None` from release 0.2.0 and earlier.
+    pub(super) problems: Option<Vec<Problem>>,
     #[serde(skip)]
     pub(super) captured: CapturedTables,
 }
@@ -83,6 +86,7 @@ pub(super) struct Connector {
     database: String,
     #[serde(default)]
     pub(super) slot_name: String,
+    pub(super) lag_ms: Option<u64>,
     pub(super) lag_bytes: Option<u64>,
     pub(super) retained_bytes: Option<u64>,
     pub(super) prune_error: Option<String>,
@@ -129,7 +133,7 @@ impl Connector {
 }
 
 /// The console to ask, and the user to log in as.
-pub(super) struct ConsoleAccess {
+pub(in crate::cli) struct ConsoleAccess {
     address: Option<String>,
     /// The cluster's settings, if its password may be sent to this console.
     security: Option<SecurityConfig>,
@@ -138,14 +142,14 @@ pub(super) struct ConsoleAccess {
 impl ConsoleAccess {
     /// The console at `address`, or else the local one. That gets the password only of a local cluster, because it
     /// cannot belong to another.
-    pub(super) fn new(address: Option<&str>, cluster: &ClientConfig) -> Self {
+    pub(in crate::cli) fn new(address: Option<&str>, cluster: &ClientConfig) -> Self {
         let is_related = address.is_some() || cluster.bootstrap_servers.iter().all(|server| is_loopback(server));
         let security = Some(cluster.security.clone()).filter(|_| is_related);
         Self { address: Some(address.unwrap_or(ConsoleConfig::DEFAULT_LISTEN).to_owned()), security }
     }
 
     /// The same for the console of `ui.listen`, if there is one.
-    pub(super) fn at(self, address: Option<String>) -> Self {
+    pub(in crate::cli) fn at(self, address: Option<String>) -> Self {
         Self { address, ..self }
     }
 
@@ -153,16 +157,21 @@ impl ConsoleAccess {
         read(&self.get("/api/overview").await?)
     }
 
-    /// The password is sent only on request, and only over TLS or loopback.
     async fn get(&self, path: &str) -> Option<HttpAnswer> {
+        self.send(path, None, PATIENCE).await
+    }
+
+    /// Sends a GET request, or a POST with `body`. The password is sent only on request, and only over TLS or loopback.
+    pub(in crate::cli) async fn send(&self, path: &str, body: Option<&str>, timeout: Duration) -> Option<HttpAnswer> {
         let address = self.address.as_ref()?;
-        let answer = http_exchange::get(address, path, PATIENCE).await.ok()?;
+        let answer =
+            http_exchange::to_console(address, path, body, &SecurityConfig::default(), false, timeout).await.ok()?;
         let is_tls = match answer.status {
             UPGRADE_REQUIRED => true,
             UNAUTHORIZED if is_loopback(address) => false,
             _ => return Some(answer),
         };
-        http_exchange::get_as(address, path, self.security.as_ref()?, is_tls, PATIENCE).await.ok()
+        http_exchange::to_console(address, path, body, self.security.as_ref()?, is_tls, timeout).await.ok()
     }
 }
 

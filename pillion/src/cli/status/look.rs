@@ -1,12 +1,13 @@
 //! One look at a cluster and its connectors.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::outbox::{self, Health};
 use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset, LogDirectory, Offset};
+use pillion_console::internal::problems::Problem;
 
 use super::console::{self, ConsoleAccess, Overview};
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
@@ -25,8 +26,7 @@ pub(super) struct Look {
     pub(super) groups_left_out: usize,
     pub(super) connectors: Vec<Connector>,
     pub(super) console: Option<Overview>,
-    /// The connectors and subscriptions that do not run, as far as the console does not report them.
-    pub(super) problems: Vec<String>,
+    pub(super) problems: Vec<Problem>,
 }
 
 /// A topic.
@@ -106,6 +106,13 @@ impl Look {
         })
     }
 
+    /// The age of a connector's oldest unpublished change. PostgreSQL's figure stands still while nothing is confirmed.
+    pub(super) fn lag(&self, connector: &Connector) -> Option<Duration> {
+        let working = self.in_console(&connector.name, &connector.config).filter(|it| it.state != "standby");
+        let of_slot = || connector.health.as_ref().ok()?.slot.as_ref()?.lag;
+        working.and_then(|it| it.lag_ms).map(Duration::from_millis).or_else(of_slot)
+    }
+
     /// What the console reports for this connector. Another process may have one of the same name on another slot.
     pub(super) fn in_console(&self, name: &str, config: &ConnectorConfig) -> Option<&console::Connector> {
         let running = &self.console.as_ref()?.connectors;
@@ -115,8 +122,8 @@ impl Look {
 
 impl Connector {
     async fn ask(name: &str, config: ConnectorConfig) -> Self {
-        let health = outbox::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
-        let open_letters = match &health {
+        let mut health = outbox::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
+        let open_letters = match &mut health {
             Ok(health) => crate::cli::dead_letter::open_letters(&config, health).await,
             Err(_) => None,
         };

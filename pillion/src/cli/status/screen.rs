@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
+use pillion_console::internal::problems::{Severity, Subject};
 use pillion_console::internal::{Backups, TableSnapshot};
 
 use super::console::{CapturedTables, Overview};
@@ -10,7 +11,7 @@ use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;
 use crate::cli::group::GroupLag;
-use crate::cli::text::{Table, counted, escaped, instant, is_hidden_topic, or_dash, size, without_library_terms};
+use crate::cli::text::{Table, counted, escaped, instant, is_hidden_topic, or_dash, size};
 
 /// Topics and groups shown, unless all are asked for.
 const ROWS_MAX: usize = 15;
@@ -30,7 +31,14 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
             writeln!(out, "\nlast backup to {}: {}", escaped(url), newest_ms.map_or("none".to_owned(), instant))?;
         }
     }
-    write_errors(out, look)
+    super::problems::write(out, &look.problems)?;
+    match &look.console {
+        None => {
+            writeln!(out, "\nstalls and the broker's problems are unknown, because no console responds to this user")
+        }
+        Some(Overview { problems: Some(_), .. }) if look.problems.is_empty() => writeln!(out, "\nno problems"),
+        Some(_) => Ok(()),
+    }
 }
 
 fn write_cluster(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Result<()> {
@@ -181,10 +189,10 @@ fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Res
         let (rate, dash) = (or_dash(rates.published.get(&it.name).map(|rate| format!("{rate:.0}"))), || "-".to_owned());
         table.push([
             it.name.clone(),
-            it.shown_state(),
+            marked(it.shown_state(), &it.name, look),
             it.slot_name.clone(),
             lag,
-            dash(),
+            or_dash(it.lag_ms.map(Duration::from_millis).map(duration::text)),
             retained,
             dash(),
             rate,
@@ -201,12 +209,12 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
     let polling = health.and_then(|health| health.polling.as_ref());
     let polls = polling.map(|polling| if polling.holder.is_some() { "polling" } else { "not running" });
     let state = match (known, health, slot) {
-        (Some(known), ..) => known.shown_state(),
+        (Some(known), ..) => marked(known.shown_state(), &known.name, look),
         (None, None, _) => "unknown".to_owned(),
         (None, Some(_), None) => polls.unwrap_or("no slot").to_owned(),
         (None, Some(_), Some(slot)) if slot.is_lost => "slot lost".to_owned(),
         (None, Some(_), Some(slot)) if slot.holder.is_none() => "not running".to_owned(),
-        (None, ..) if look.problems.iter().any(|it| it.starts_with(&format!("connector {}: ", connector.name))) => {
+        (None, ..) if look.problems.iter().any(|it| it.subject == Subject::named("connector", &connector.name)) => {
             "connected".to_owned()
         }
         (None, ..) => "streaming".to_owned(),
@@ -222,7 +230,7 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
         state,
         connector.config.slot.clone(),
         or_dash(slot.map(|slot| size(slot.lag_bytes))),
-        or_dash(slot.and_then(|slot| slot.lag).map(duration::text)),
+        or_dash(look.lag(connector).map(duration::text)),
         or_dash(slot.and_then(|slot| slot.retained_bytes).map(size)),
         or_dash(slot.map(|slot| &slot.wal_status)),
         or_dash(rate),
@@ -298,49 +306,14 @@ fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<(
     table.write(out)
 }
 
-fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
-    let mut errors = look.problems.clone();
-    let problem = |topic: &Topic| topic.problem.as_ref().map(|problem| format!("topic {}: {problem}", topic.name));
-    errors.extend(look.topics.iter().filter_map(problem));
-    for connector in &look.connectors {
-        let name = &connector.name;
-        match &connector.health {
-            Err(error) => errors.push(format!("connector {name}: {error}")),
-            Ok(health) => {
-                errors.extend(health.cluster.as_ref().err().map(|error| format!("connector {name}: {error}")))
-            }
-        }
+/// A connector's state, unless it would sound healthy beside a critical problem.
+fn marked(state: String, name: &str, look: &Look) -> String {
+    let subject = Subject::named("connector", name);
+    if state == "streaming" && look.problems.iter().any(|it| it.subject == subject && it.severity == Severity::Critical)
+    {
+        return "see problems".to_owned();
     }
-    for connector in look.console.iter().flat_map(|console| &console.connectors) {
-        if let Some(pause) = &connector.paused {
-            let (name, time) = (&connector.name, duration::text(elapsed_since(pause.since_ms)));
-            errors.push(format!("connector {name} failed {time} ago: {}", pause.reason));
-        }
-        errors.extend(connector.suspended_since_ms.map(|since_ms| {
-            let time = duration::text(elapsed_since(since_ms));
-            format!("connector {} was paused in the web console {time} ago; resume it there", connector.name)
-        }));
-        let unpruned = |error| format!("connector {}: the outbox cannot be pruned: {error}", connector.name);
-        errors.extend(connector.prune_error.as_ref().map(unpruned));
-        let paused_by = connector.paused.as_ref().map(|pause| &pause.reason);
-        let last = connector.last_error.as_ref().filter(|error| Some(*error) != paused_by);
-        errors.extend(last.map(|error| format!("connector {}, last error: {error}", connector.name)));
-    }
-    for (name, schedule) in look.console.iter().flat_map(Overview::schedules) {
-        errors.extend(schedule.problems.iter().map(|problem| format!("connector {name}: {problem}")));
-    }
-    for one in look.console.iter().flat_map(|console| &console.subscriptions) {
-        errors.extend(one.problems.iter().map(|problem| format!("subscription {}: {problem}", one.name)));
-    }
-    errors.extend(look.console.iter().flat_map(|console| &console.backups).flat_map(|it| it.problems.clone()));
-    if errors.is_empty() {
-        return Ok(());
-    }
-    writeln!(out)?;
-    // An error may end with a list of causes. Other line breaks stay escaped.
-    let text =
-        |error: &String| without_library_terms(error).split("\n  - ").map(escaped).collect::<Vec<_>>().join("\n  - ");
-    errors.iter().try_for_each(|error| writeln!(out, "{}", text(error)))
+    state
 }
 
 #[cfg(test)]

@@ -136,6 +136,9 @@ impl EventFlags {
 
     fn report(&self, verb: &str, affected: Affected) -> Result<()> {
         let name = &self.name;
+        if let Some(holder) = &affected.holder {
+            ensure!(affected.count > 0 || self.all, "no such event is waiting: {holder}");
+        }
         ensure!(
             affected.count > 0 || self.all,
             "no such event is waiting; `pillion subscription failing {name}` lists them"

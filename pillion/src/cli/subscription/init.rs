@@ -5,13 +5,15 @@ use std::io::Write;
 use anyhow::Result;
 use clap::Args;
 use pillion_cdc::internal::subscription::{apply, init_sql};
+use pillion_console::internal::problems::DatabaseUsers;
 use serde_json::json;
 
 use super::{CommonFlags, only};
+use crate::cli::exposure::warn_of_exposure;
 use crate::cli::text::write_json;
 use crate::config;
 
-/// Print or run the SQL that creates a subscription's tables and functions
+/// Print or run the SQL that creates or updates a subscription's tables and functions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -19,7 +21,8 @@ Examples:
   pillion subscription init billing --postgres URL --apply
   pillion subscription init billing --role relay --worker-role billing
 
-The SQL can run inside a migration's transaction, and again. Existing rows are kept.")]
+The SQL can run inside a migration's transaction, and again. Existing rows are kept, and workers
+may be running.")]
 pub(super) struct Init {
     /// Subscription name
     name: String,
@@ -47,6 +50,7 @@ impl Init {
         let sql = init_sql(&config.table, self.role.as_deref(), self.worker_role.as_deref());
         if self.apply {
             apply(&config, &sql).await?;
+            warn_of_exposure(DatabaseUsers { subscriptions: vec![&config], ..DatabaseUsers::default() }).await?;
         }
         let mut stdout = std::io::stdout().lock();
         match (self.common.json, self.apply) {

@@ -8,8 +8,8 @@ use pillion_cdc::internal::subscription::{ResetMode, reset};
 use pillion_client::internal::reset::Target;
 use serde_json::json;
 
-use super::{CommonFlags, only, with_access};
-use crate::cli::cluster_access::AccessFlags;
+use super::{CommonFlags, only};
+use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::group::{Place, parse_target, plan_document, write_plan};
 use crate::cli::text::write_json;
 
@@ -39,6 +39,9 @@ pub(super) struct Reset {
     /// Forget the delivered events of all topics, so that those after the new position take effect again
     #[arg(long)]
     forget_ids: bool,
+    /// Go back even beyond the remembered events, so that older ones take effect again
+    #[arg(long)]
+    force: bool,
     /// Store the new offsets
     #[arg(long)]
     execute: bool,
@@ -69,7 +72,13 @@ impl Reset {
             bail!("none of the subscribed topics exists, so there is nothing to reset");
         }
         if self.execute {
-            let mode = if self.forget_ids { ResetMode::MoveAndForget } else { ResetMode::Move };
+            let mode = if self.forget_ids {
+                ResetMode::MoveAndForget
+            } else if self.force {
+                ResetMode::Force
+            } else {
+                ResetMode::Move
+            };
             planned = reset(&config, &is_selected, self.to, mode).await?;
         }
         let mut stdout = std::io::stdout().lock();

@@ -8,8 +8,8 @@ use pillion_cdc::checks::Verdict;
 use pillion_cdc::internal::subscription::{Offsets, Queue, SubscriptionConfig, SubscriptionError, offsets, queue};
 use serde_json::{Value, json};
 
-use super::{CommonFlags, with_access};
-use crate::cli::cluster_access::AccessFlags;
+use super::CommonFlags;
+use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::status::condition;
 use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
 use crate::config::Process;
@@ -86,8 +86,9 @@ impl Inspection {
     /// Each with its check's name.
     pub(crate) fn findings(&self) -> Vec<(&'static str, Verdict, String)> {
         let mut findings = self.observed();
-        let is_new = |cause: &&String| !findings.iter().any(|it| it.1 == Verdict::Failed && cause.contains(&it.2));
-        if let Some(cause) = self.failure.as_ref().filter(is_new) {
+        // These checks repeat those of a start, so they have found the process's failure.
+        let is_explained = findings.iter().any(|it| matches!(it, ("table" | "offsets", Verdict::Failed, _)));
+        if !is_explained && let Some(cause) = &self.failure {
             findings.retain(|(check, ..)| *check != "delivery");
             findings.push(("delivery", Verdict::Failed, cause.clone()));
         }
@@ -107,14 +108,7 @@ impl Inspection {
             true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
             false => ("table", Verdict::Passed, pending),
         }];
-        let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
-        findings.push(match queue.blocker() {
-            Some(event) if queue.failing > 0 => {
-                ("handlers", Verdict::Warning, format!("{event}; see `pillion subscription failing {name}`"))
-            }
-            Some(event) if is_stale => ("handlers", Verdict::Warning, format!("{event}; check that a worker runs")),
-            _ => ("handlers", Verdict::Passed, "no event is failing".to_owned()),
-        });
+        findings.extend(of_handlers(queue, name));
         match &self.offsets {
             Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
                 if !is_running {
@@ -159,4 +153,28 @@ impl Inspection {
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
         })
     }
+}
+
+fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)> {
+    let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
+    let mut findings = vec![match queue.blocker() {
+        Some(event) if queue.failing > 0 => {
+            ("handlers", Verdict::Warning, format!("{event}; see `pillion subscription failing {name}`"))
+        }
+        Some(event) if is_stale && queue.holder.is_some() => ("handlers", Verdict::Warning, event),
+        Some(event) if is_stale => ("handlers", Verdict::Warning, format!("{event}; check that a worker runs")),
+        _ => ("handlers", Verdict::Passed, "no event is failing".to_owned()),
+    }];
+    if is_stale
+        && let Some(holder) = &queue.holder
+        && (holder.held_ms.is_none_or(|held_ms| held_ms >= STALE_MS)
+            || holder.seq == queue.oldest.as_ref().map(|it| it.seq))
+    {
+        findings.push(("handlers", Verdict::Warning, holder.to_string()));
+    }
+    if queue.is_outdated {
+        let fix = format!("run `pillion subscription init {name} --apply`, or omit --apply to print a migration");
+        findings.push(("functions", Verdict::Warning, format!("they have an older revision; {fix}")));
+    }
+    findings
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use pillion_client::{ConfigChange, ConfigOperation, ConfigResource};
 use serde_json::json;
 
-use super::{ClusterFlags, assignment};
+use super::{ClientFlags, assignment};
 use crate::cli::report::Report;
 
 /// Change the settings of topics, or add partitions
@@ -38,7 +38,7 @@ pub(super) struct Alter {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Alter {

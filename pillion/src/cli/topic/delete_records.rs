@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use serde_json::json;
 
-use super::ClusterFlags;
+use super::ClientFlags;
 use crate::cli::report::Report;
 
 /// Delete the records of a topic before an offset
@@ -26,7 +26,7 @@ pub(super) struct DeleteRecords {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl DeleteRecords {

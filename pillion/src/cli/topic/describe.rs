@@ -7,7 +7,7 @@ use clap::Args;
 use pillion_client::{Admin, ConfigResource, ConfigSource, Offset};
 use serde_json::json;
 
-use super::ClusterFlags;
+use super::ClientFlags;
 use crate::cli::text::{Table, escaped, or_dash, write_json};
 
 /// Show the partitions, offsets and settings of topics
@@ -27,7 +27,7 @@ pub(super) struct Describe {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    cluster: ClientFlags,
 }
 
 impl Describe {

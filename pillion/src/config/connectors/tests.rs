@@ -35,9 +35,9 @@ fn each_name_makes_a_connector_that_inherits_the_plain_keys_and_has_its_own_slot
         "table.include.list=public.events",
     ])
     .unwrap();
-    assert!(configuration.connector.is_none(), "the plain keys name no database");
-    let [orders, payments] = &configuration.named_connectors[..] else { panic!("two connectors") };
-    assert_eq!((orders.name.as_str(), payments.name.as_str()), ("orders", "payments"));
+    assert!(configuration.plain_connector().is_none(), "the plain keys name no database");
+    let [orders, payments] = &configuration.connectors[..] else { panic!("two connectors") };
+    assert_eq!((orders.name(), payments.name()), ("orders", "payments"));
     assert_eq!(orders.config.postgres.to_string(), "postgresql://shop@db:5432/orders");
     let texts = |config: &pillion_cdc::ConnectorConfig| {
         (config.slot.clone(), config.publication.clone(), config.client_id.clone(), config.tables[0].to_string())
@@ -47,14 +47,14 @@ fn each_name_makes_a_connector_that_inherits_the_plain_keys_and_has_its_own_slot
     assert_eq!(texts(&payments.config).3, "public.events");
     assert_eq!(orders.config.on_error, pillion_cdc::OnError::Skip);
     assert_eq!(payments.config.on_error, pillion_cdc::OnError::Stop);
-    assert_eq!((orders.is_bootstrap_given, payments.is_bootstrap_given), (false, true));
+    assert_eq!((orders.uses_own_broker, payments.uses_own_broker), (true, false));
 }
 
 #[test]
 fn plain_keys_that_name_a_database_make_a_connector_beside_the_named_ones() {
     let configuration = read(&["postgres.url=postgresql://shop@db/shop", "connector.orders.slot.name=orders"]).unwrap();
-    assert_eq!(configuration.connector.unwrap().slot, "pillion");
-    let orders = &configuration.named_connectors[0].config;
+    assert_eq!(configuration.plain_connector().unwrap().slot, "pillion");
+    let orders = &configuration.connectors.last().unwrap().config;
     assert_eq!(
         (orders.slot.as_str(), orders.postgres.to_string().as_str()),
         ("orders", "postgresql://shop@db:5432/shop")
@@ -65,8 +65,8 @@ fn plain_keys_that_name_a_database_make_a_connector_beside_the_named_ones() {
 fn an_address_in_parts_is_inherited_part_by_part_and_replaced_as_a_whole() {
     let parts = ["database.hostname=db", "database.user=shop", "connector.orders.database.dbname=orders", PAYMENTS];
     let configuration = read(&parts).unwrap();
-    assert!(configuration.connector.is_none(), "a host alone is there to be inherited");
-    let urls: Vec<String> = configuration.named_connectors.iter().map(|one| one.config.postgres.to_string()).collect();
+    assert!(configuration.plain_connector().is_none(), "a host alone is there to be inherited");
+    let urls: Vec<String> = configuration.connectors.iter().map(|one| one.config.postgres.to_string()).collect();
     assert_eq!(urls, ["postgresql://shop@db:5432/orders", "postgresql://shop@db:5432/payments"]);
 }
 
@@ -83,9 +83,9 @@ fn a_table_of_the_file_makes_a_connector_even_if_it_says_nothing() {
     layers.add_file(&path);
     layers.add_environment([("PILLION_CONNECTOR_ORDERS_ON_ERROR".to_owned(), "skip".to_owned())].into_iter());
     let configuration = Configuration::read(layers, CONNECTOR).unwrap();
-    let slots: Vec<&str> = configuration.named_connectors.iter().map(|one| one.config.slot.as_str()).collect();
-    assert_eq!(slots, ["x", "pillion_orders"]);
-    assert_eq!(configuration.named_connectors[1].config.on_error, pillion_cdc::OnError::Skip);
+    let slots: Vec<&str> = configuration.connectors.iter().map(|one| one.config.slot.as_str()).collect();
+    assert_eq!(slots, ["pillion", "x", "pillion_orders"]);
+    assert_eq!(configuration.connectors[2].config.on_error, pillion_cdc::OnError::Skip);
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn one_connector_can_be_picked_and_takes_flags_like_a_plain_one() {
     layers_of_both.select("orders");
     layers_of_both.add_flag("--slot", super::keys::SLOT_NAME, "mine".to_owned());
     let configuration = Configuration::read(layers_of_both, CONNECTOR).unwrap();
-    assert!(configuration.named_connectors.is_empty());
-    let connector = configuration.connector.unwrap();
+    assert_eq!(configuration.connectors.len(), 1);
+    let connector = configuration.plain_connector().unwrap();
     assert_eq!((connector.slot.as_str(), connector.postgres.database()), ("mine", "orders"));
     assert_eq!(connector.publication, "pillion_outbox_orders");
 
@@ -167,8 +167,7 @@ fn one_connector_can_be_picked_and_takes_flags_like_a_plain_one() {
 /// The `message.prefix` of each connector, and the warnings.
 fn prefixes(assignments: &[&str]) -> (Vec<String>, Vec<String>) {
     let configuration = read(assignments).unwrap();
-    let named = configuration.named_connectors.iter().map(|one| &one.config);
-    let prefixes = configuration.connector.iter().chain(named).map(|config| config.message_prefix.clone());
+    let prefixes = configuration.connectors.iter().map(|one| one.config.message_prefix.clone());
     (prefixes.collect(), configuration.warnings.into_iter().filter(|one| one.contains("message.prefix")).collect())
 }
 
@@ -203,18 +202,18 @@ fn each_kind_of_connector_inherits_only_its_own_keys() {
     let outbox =
         [SHOP, "route.by.field=kind", "table.include.list=events", "dead.letter.topic=lost", "topic.prefix=shop"];
     let configuration = read(&[&outbox[..], &CDC].concat()).unwrap();
-    assert_eq!(configuration.connector.unwrap().published_message_prefix(), Some("outbox"));
-    let tables = &configuration.named_connectors[0].config;
+    assert_eq!(configuration.plain_connector().unwrap().published_message_prefix(), Some("outbox"));
+    let tables = &configuration.connectors.last().unwrap().config;
     let names = [&tables.slot, &tables.publication, &tables.dead_letter_topic];
     assert_eq!(names, ["pillion_cdc", "pillion_tables_cdc", "shop.dead-letter"]);
     assert_eq!(configuration.warnings, [""; 0]);
 
     let tables =
         [SHOP, "capture=tables", "table.include.list=customers", "flatten=true", "connector.box.capture=outbox"];
-    let outbox = read(&tables).unwrap().named_connectors.remove(0).config;
+    let outbox = read(&tables).unwrap().connectors.pop().unwrap().config;
     assert_eq!((outbox.tables[0].to_string().as_str(), outbox.capture.is_enabled()), ("public.outbox", false));
     let completed = ["capture=tables", ORDERS, "connector.orders.table.include.list=orders"];
-    assert!(read(&completed).unwrap().named_connectors[0].config.capture.is_enabled());
+    assert!(read(&completed).unwrap().connectors.last().unwrap().config.capture.is_enabled());
     assert!(super::super::effective(layers(&completed)).is_ok());
     assert!(problems(&[&completed[..], &["snapshot=initial"]].concat())[0].contains("use snapshot.mode"));
 }
@@ -254,4 +253,13 @@ fn two_connectors_that_publish_one_outbox_to_one_cluster_get_a_warning() {
 fn the_transforms_key_points_to_flatten() {
     let problem = problems(&[SHOP, "transforms=unwrap"]).remove(0);
     assert!(problem.starts_with("transforms (--set transforms)") && problem.contains("flatten=true"), "{problem}");
+}
+
+#[test]
+fn a_missing_database_is_distinguished_from_other_problems() {
+    assert!(read(&[]).unwrap_err().lacks_only_database);
+    for other in ["no.such.key=1", "postgres.url=mysql://x", "connector.orders.slot.name=a", "subscription.a.topics=t"]
+    {
+        assert!(!read(&[other]).unwrap_err().lacks_only_database, "{other}");
+    }
 }

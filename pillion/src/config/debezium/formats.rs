@@ -62,13 +62,7 @@ pub(super) fn translate(translation: &mut Translation) {
             }
         }
     }
-    if translation.is_server && !translation.entries.contains_key("header.converter") {
-        let warning = "debezium.format.header is not in the file: Debezium Server then writes headers as JSON, but \
-                       pillion writes plain text. Check that consumers accept that";
-        translation.warn(warning.to_owned());
-    }
-    let header = translation.take("header.converter");
-    converters::check_headers(translation, header);
+    converters::check_headers(translation);
 }
 
 /// Takes a converter's class, and returns whether it writes Avro; `None` if it is refused.

@@ -25,8 +25,6 @@ pub(super) enum Handling {
 pub(super) const UNCERTAIN: &str = "pillion does not know this key and cannot determine whether it changes Debezium's \
                        connection or output; correct it, or remove it if it has no effect";
 const TABLES_ONLY: &str = "a file with the outbox event router does not capture ordinary tables; remove this key";
-const TYPES: &str = "pillion formats column types as docs/debezium.md lists them; remove this key if no key, header \
-                     or payload has such a type";
 const COLUMNS: &str = "pillion publishes the router's columns unchanged; remove this key if it affects none of them";
 const TABLES: &str = "name the outbox tables in table.include.list, and remove this key";
 const SNAPSHOT: &str = "pillion's snapshot includes every row of every outbox table; remove this key";
@@ -37,15 +35,8 @@ const STOPS: &str = "pillion stops at a row that it cannot publish, unless on.er
 
 /// Keys that are refused, the values with which they are ignored instead, and the reason. The first that fits counts.
 const REFUSED: &[(&str, &[&str], &str)] = &[
-    ("binary.handling.mode", &["bytes"], TYPES),
-    ("decimal.handling.mode", &["precise", "string"], TYPES),
-    ("hstore.handling.mode", &["json"], TYPES),
-    ("interval.handling.mode", &["numeric"], TYPES),
-    ("time.precision.mode", &["adaptive"], TYPES),
     ("field.name.adjustment.mode", &["none"], COLUMNS),
     ("sanitize.field.names", &["false"], COLUMNS),
-    ("column.include.list", &[], COLUMNS),
-    ("column.exclude.list", &[], COLUMNS),
     ("column.whitelist", &[], COLUMNS),
     ("column.blacklist", &[], COLUMNS),
     ("column.mask.*", &[], COLUMNS),
@@ -246,6 +237,7 @@ fn producer_setting(setting: &str) -> Handling {
     let is_security = ["security.", "sasl.", "ssl."].iter().any(|prefix| setting.starts_with(prefix));
     match keys::find(if setting == "connections.max.idle.ms" { IDLE_TIMEOUT } else { setting }) {
         Some((key, Part::Connector)) if is_security || PRODUCER_SETTINGS.contains(&key) => Handling::Setting(key),
+        _ if setting == "compression.type" => Handling::Setting("producer.compression.type"),
         _ if is_security && !matches!(setting, "ssl.protocol" | "ssl.enabled.protocols") => {
             Handling::Refused("pillion does not support this TLS or SASL setting (docs/configuration.md); remove it")
         }

@@ -38,7 +38,9 @@ pub(super) fn load(pairs: Pairs, environment: &Environment, translation: &mut Tr
     // In an outbox's file, a key such as `topic.prefix` without Debezium's prefix is a variable of the file's own.
     let is_outbox = pairs.values().any(|value| value.trim().ends_with("EventRouter"));
     let is_for_tables = |name: &str| name == keys::CAPTURE || ConnectorConfig::is_table_option(name);
-    let is_pillions = |name: &str| keys::find(name).is_some() && !(is_outbox && is_for_tables(name));
+    let is_pillions = |name: &str| {
+        keys::find(name).is_some() && !super::is_converter_key(name) && !(is_outbox && is_for_tables(name))
+    };
     for (name, value) in &pairs {
         let entry = Entry { name: name.clone(), value: placeholders::resolve_server(name, value, &pairs, environment) };
         let renamed = PREFIXES.iter().find_map(|(own, connect)| Some(format!("{connect}{}", name.strip_prefix(own)?)));

@@ -36,6 +36,9 @@ pub(in crate::config) fn json(text: &str) -> Result<Pairs, String> {
             let key = key_name(key, "-", text);
             return Err(format!(r#"{key}: Kafka Connect reads no settings outside "config"; move it there"#));
         }
+        if let Some(name @ Value::String(_)) = members.remove("name") {
+            config.entry("name").or_insert(name);
+        }
         members = config;
     }
     let pair = |(key, value): (String, Value)| match plain_text(&value) {

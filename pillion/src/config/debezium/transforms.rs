@@ -5,6 +5,7 @@
 
 use pillion_cdc::router::{OptionError, RouterOptions, matches_whole};
 
+use super::known::{self, Handling};
 use super::tables::Tables;
 use super::{Entry, Translation, simple_name};
 use crate::config::keys;
@@ -76,11 +77,15 @@ fn router_options(translation: &mut Translation, prefix: &str) {
             Some((key, _)) => translation.set(key, Entry { name, value: value.map(|value| normalized(key, value)) }),
             // It names one of Debezium's spans.
             None if option == "tracing.operation.name" => translation.ignored.push(name),
+None if option == "field.name.adjustment.mode" => {
+let handling = known::handling(&option, value.as_deref().unwrap_or_default());
+translation.apply(Entry { name, value }, handling);
+}
             None if option == "table.field.event.payload.id" => match value {
                 Ok(column) if column == key_column => translation.ignored.push(name),
-                _ => translation.refuse(&name, "name the key's column in table.field.event.key, and remove this key"),
+                _ => translation.warn(format!("{name} is ignored, as in current Debezium; the key is column {key_column}. If an older Debezium took the key from it, set table.field.event.key")),
             },
-            None => translation.refuse(&name, "the outbox event router has no such option; correct or remove it"),
+            None => translation.apply(Entry { name, value }, Handling::Unknown),
         }
     }
 }

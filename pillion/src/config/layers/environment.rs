@@ -124,7 +124,7 @@ impl Layers {
                     && setting.value == OWN_DATA_DIRECTORY
                     && setting.origin == Origin::File(IMAGE_FILE.into())
             };
-            if self.said.plain.get(key).is_none_or(is_images) && !self.unusable.contains_key(key) {
+            if self.said.plain.get(key).is_none_or(is_images) && !self.unusable.contains_key(&(None, key)) {
                 self.add(key, value, Origin::Environment(KAFKA_ENVIRONMENT.to_owned()));
             }
         }

@@ -48,7 +48,7 @@ fn a_secured_server_properties_is_the_brokers_alone_and_shows_no_secret() {
     );
     let layers = || layers(directory.path(), ("server.properties", &text), &[]);
     let configuration = Configuration::read(layers(), BOTH).unwrap();
-    assert_eq!(configuration.connector.as_ref().unwrap().security, SecurityConfig::default());
+    assert_eq!(configuration.connectors[0].config.security, SecurityConfig::default());
     let broker = configuration.broker.as_ref().unwrap();
     assert!(broker.authenticates_clients() && has_authorizer(broker));
     let shown = effective(layers()).unwrap();
@@ -61,7 +61,7 @@ fn shared_keys_are_the_connectors_until_a_listener_is_secured() {
     let directory = directory();
     let client = "security.protocol = 'SSL'\nssl.keystore.location = '@/broker.pem'\n";
     let read = |text: &str| Configuration::read(layers(directory.path(), ("a.toml", text), &[]), BOTH).unwrap();
-    let security = |configuration: &Configuration| format!("{:?}", configuration.connector.as_ref().unwrap().security);
+    let security = |configuration: &Configuration| format!("{:?}", configuration.connectors[0].config.security);
     let open = read(client);
     assert!(broker_keys(&open).is_empty() && security(&open).contains("broker.pem") && open.warnings.is_empty());
     let secured = read(&format!("{client}listeners = 'SSL://127.0.0.1:0'"));

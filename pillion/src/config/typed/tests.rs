@@ -28,17 +28,23 @@ fn settings_reach_the_broker_and_the_connector() {
     let configuration = read(&given, both).unwrap();
     let broker = configuration.broker.unwrap();
     assert_eq!((broker.default_partitions, broker.data_directory), (3, PathBuf::from("/data")));
-    let connector = configuration.connector.unwrap();
+    let connector = configuration.connectors[0].config.clone();
     assert_eq!(connector.postgres.to_string(), "postgresql://shop@db:5433/orders");
     assert_eq!((connector.slot.as_str(), connector.tables.len(), connector.auto_init), ("other", 2, true));
-    assert!(!configuration.is_bootstrap_given);
+    assert!(configuration.connectors[0].uses_own_broker);
 }
 
 #[test]
 fn commits_to_the_own_broker_are_spaced_only_if_the_interval_is_set() {
     let interval = |broker, extra: &[&str]| {
         let given = [&["postgres.url=postgresql://shop@db/orders"], extra].concat();
-        read(&given, Parts { broker, connector: true }).unwrap().connector.unwrap().commit_interval.as_millis()
+        read(&given, Parts { broker, connector: true })
+            .unwrap()
+            .plain_connector()
+            .cloned()
+            .unwrap()
+            .commit_interval
+            .as_millis()
     };
     assert_eq!(interval(true, &[]), 0);
     assert_eq!(interval(true, &["commit.interval.ms=2"]), 2);
@@ -54,7 +60,7 @@ fn keys_of_a_part_that_does_not_run_are_left_alone() {
 #[test]
 fn debeziums_keys_name_the_database_too() {
     let given = ["database.hostname=db", "database.user=shop", "database.password=it's \\", "database.dbname=orders"];
-    let connector = read(&given, CONNECTOR).unwrap().connector.unwrap();
+    let connector = read(&given, CONNECTOR).unwrap().plain_connector().cloned().unwrap();
     assert_eq!(connector.postgres.to_string(), "postgresql://shop@db:5432/orders");
 
     let both = ["database.hostname=db", "postgres.url=postgresql://shop@db/orders"];

@@ -23,7 +23,8 @@ fn a_pid_file_names_an_orphan_only_for_its_own_directory() {
 fn a_new_password_is_kept_for_its_owner_alone() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");
-    let password = new_password(&path).unwrap();
+    let password = new_password();
+    write_secret(&path, &password).unwrap();
     assert_eq!(password.len(), 24);
     assert_eq!(fs::read_to_string(&path).unwrap().trim(), password);
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

@@ -20,6 +20,8 @@ run({
     return consumer
   },
   subscribe: (consumer, topic) => consumer.subscribe({ topic, fromBeginning: true }),
+  // consumer.commitOffsets would stop a member that has lost its session, instead of letting it rejoin.
+  commitsInBatch: true,
   running: what => ({ ...what, autoCommit: false }),
   offsets: ({ group, topics }) => ({ consumerGroupId: group, topics }),
 })

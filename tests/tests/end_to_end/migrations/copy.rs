@@ -1,6 +1,6 @@
-//! A consumer's copy of the tables: the last record of each key.
+//! A consumer's copy of the tables: the last record of each key, and an SQL sink.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -11,6 +11,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use serde_json::{Map, Value};
 
 use super::plan::{Format, Plan};
+use super::sink::Sink;
 use super::tables::PERMANENT;
 use crate::consumed::Consumed;
 
@@ -33,6 +34,7 @@ pub(super) struct TableCopy<'a> {
     consumer: StreamConsumer,
     /// The records by table and key.
     tables: BTreeMap<String, BTreeMap<String, Last>>,
+    sinks: BTreeMap<String, Sink>,
     /// The partitions that have not been read to their end yet.
     unread: usize,
 }
@@ -46,7 +48,7 @@ impl<'a> TableCopy<'a> {
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
             .create()?;
-        Ok(Self { plan, prefix, consumer, tables: BTreeMap::new(), unread: 0 })
+        Ok(Self { plan, prefix, consumer, tables: BTreeMap::new(), sinks: BTreeMap::new(), unread: 0 })
     }
 
     /// Reads a table's topic from now on, if it exists.
@@ -93,14 +95,32 @@ impl<'a> TableCopy<'a> {
         }
     }
 
+    /// Whether the topic has rows under a key that a migration has replaced. The connector must report them.
+    pub(super) fn has_leftovers(&self, table: &str) -> bool {
+        self.tables.get(table).is_some_and(|records| records.values().any(|last| self.is_leftover(table, last)))
+    }
+
+    fn is_leftover(&self, table: &str, last: &Last) -> bool {
+        last.row.is_some()
+            && self.plan.schema.key_columns(table) != Some(last.key_columns)
+            && self.plan.replaced_keys.contains(&(table, last.key_columns))
+    }
+
     /// Describes each difference from a table's rows. A missing field counts as NULL.
     pub(super) fn differences(&self, table: &str, rows: &[Row]) -> Vec<String> {
         let Some(records) = self.tables.get(table) else {
             return rows.first().map(|_| format!("{table} has no topic")).into_iter().collect();
         };
         let mut missing: BTreeMap<_, _> = rows.iter().map(|row| (row["id"].as_i64(), row)).collect();
-        let mut differences = Vec::new();
-        for Last { partition, offset, key_columns, row } in records.values() {
+        let stored = self.sinks.get(table).map(Sink::rows).unwrap_or_default();
+        let lost = rows.iter().filter(|row| !stored.iter().any(|copied| is_equal(copied, row)));
+        let mut differences = Vec::from_iter(lost.map(|row| format!("{table}: the sink lacks {row:?}")));
+        if stored.len() > rows.len() && !self.has_leftovers(table) {
+            differences.push(format!("{table}: the sink has extra rows"));
+        }
+        for Last { partition, offset, key_columns, row } in
+            records.values().filter(|last| !self.is_leftover(table, last))
+        {
             let Some(copied) = row else { continue };
             let problem = match missing.remove(&copied.get("id").and_then(Value::as_i64)) {
                 // The row's next change would not replace this record.
@@ -131,10 +151,10 @@ impl<'a> TableCopy<'a> {
         let key = parse(&record.key)?;
         let key_columns = key.as_object().context("the key is not an object")?.len();
         if row.is_none() {
-            let replaced: &BTreeSet<(&str, usize)> = &self.plan.replaced_keys;
             let is_permanent = key["id"].as_i64().is_some_and(|id| PERMANENT.contains(&id));
-            ensure!(!is_permanent || replaced.contains(&(table, key_columns)), "the live row {key} was deleted");
+            ensure!(!is_permanent, "the live row {key} was deleted");
         }
+        self.sinks.entry(table.to_owned()).or_default().add(record, serde_json::from_value(key)?, row.clone())?;
         let last = Last { partition: record.partition, offset: record.offset, key_columns, row };
         let records = self.tables.get_mut(table).context("the topic is not followed")?;
         let before = records.insert(record.key.clone().unwrap_or_default(), last);

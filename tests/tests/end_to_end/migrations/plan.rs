@@ -80,7 +80,7 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// The option of the last start.
     pub(super) secret: Secret,
-    /// The keys that were replaced, as a table and a number of columns. Their records are rightly deleted.
+    /// The keys that were replaced, as a table and a number of columns. Their records stay in the topic.
     pub(super) replaced_keys: BTreeSet<(&'static str, usize)>,
     pub(super) random: StdRng,
     pub(super) schema: Schema,

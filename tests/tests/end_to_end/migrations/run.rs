@@ -75,7 +75,25 @@ impl<'a> Run<'a> {
         }
         drop(stop);
         writer.await?.context("the concurrent writer")?;
-        self.until_equal().await
+        let copy = self.until_equal().await?;
+        self.expire_records(&copy).await?;
+        let copy = self.until_equal().await?;
+        ensure!(!tables::ALL.iter().any(|table| copy.has_leftovers(table)), "old keys have outlived their topic");
+        Ok(())
+    }
+
+    /// Deletes the topics with old keys, as their report advises. The others lose their records before a migration that
+    /// removes no row.
+    async fn expire_records(&mut self, copy: &TableCopy<'_>) -> Result<()> {
+        self.steps += "  the records expire\n";
+        self.take(&Step::Terminate).await?;
+        for table in tables::ALL {
+            let command = if copy.has_leftovers(table) { "topic delete" } else { "topic records delete --before end" };
+            let topic = format!("{}.public.{table}", self.name);
+            self.servers.broker.cli(command).args(["--timeout=60", &topic]).succeed().await?;
+            self.execute(&format!("ALTER TABLE {table} ADD tier text DEFAULT 'free'")).await?;
+        }
+        self.start(self.plan.secret)
     }
 
     async fn take(&mut self, step: &Step) -> Result<()> {
@@ -179,7 +197,7 @@ impl<'a> Run<'a> {
     }
 
     /// The copy must stay equal over a check of the catalog, because the connector could yet spoil it.
-    async fn until_equal(&mut self) -> Result<()> {
+    async fn until_equal(&mut self) -> Result<TableCopy<'a>> {
         let (mut copy, tables) = (self.copy()?, self.expected().await?);
         let end: String = self.client.query_one("SELECT pg_current_wal_lsn()::text", &[]).await?.get(0);
         let (begun, mut last_record, mut last_problem) = (Instant::now(), Instant::now(), Instant::now());
@@ -192,10 +210,10 @@ impl<'a> Run<'a> {
             let differences = tables.iter().map(|(table, rows)| copy.differences(table, rows));
             let mut problems: Vec<_> = differences.flat_map(|all| all.into_iter().take(DIFFERENCES_SHOWN)).collect();
             if problems.is_empty() && last_problem.max(last_record).elapsed() > CATALOG_CHECK {
-                problems = self.unfinished(&tables, &end).await?;
+                problems = self.unfinished(&copy, &tables, &end).await?;
                 if problems.is_empty() {
                     ensure!(copy.read().await? == 0, "records arrived after the connector had finished");
-                    return Ok(());
+                    return Ok(copy);
                 }
             } else if !problems.is_empty() {
                 last_problem = Instant::now();
@@ -206,13 +224,16 @@ impl<'a> Run<'a> {
     }
 
     /// Returns what the connector still has to do, or reports about these tables.
-    async fn unfinished(&self, tables: &[(String, Vec<Row>)], end: &str) -> Result<Vec<String>> {
+    async fn unfinished(&self, copy: &TableCopy<'_>, tables: &[(String, Vec<Row>)], end: &str) -> Result<Vec<String>> {
         let status = http::get(&self.console().await?, "/api/captured-tables").await?.text;
         let status: Value = serde_json::from_str(&status)?;
         let listed = status["tables"].as_array().context("the console lists no tables")?.iter().filter(|listed| {
             let is_busy = ["pending", "running", "blocked"].iter().any(|state| listed["snapshot"]["state"] == *state);
-            let is_expected = tables.iter().any(|(table, _)| listed["table"] == format!("public.{table}"));
-            is_expected && (is_busy || !listed["stale"].is_null())
+            let expected = tables.iter().find(|(table, _)| listed["table"] == format!("public.{table}"));
+            expected.is_some_and(|(table, _)| match copy.has_leftovers(table) {
+                true => is_busy || !listed["stale"].to_string().contains("keys in an earlier encoding"),
+                false => is_busy || !listed["stale"].is_null(),
+            })
         });
         let lags = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn < $2::text::pg_lsn";
         let lag = self.client.query_opt(lags, &[&self.name, &end]).await?.map(|_| "the slot lags".to_owned());

@@ -19,7 +19,7 @@ const DEFAULT_HTTP_ENDPOINT: &str = "http://localhost:4318";
 
 /// A kind of telemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Signal {
+pub(in crate::telemetry) enum Signal {
     /// Spans.
     Traces,
     /// Metrics.
@@ -38,6 +38,15 @@ impl Signal {
         }
     }
 
+    /// The plural noun for log messages.
+    pub(in crate::telemetry) fn items(self) -> &'static str {
+        match self {
+            Self::Traces => "spans",
+            Self::Metrics => "metrics",
+            Self::Logs => "log records",
+        }
+    }
+
     /// What `http/protobuf` adds to a base endpoint.
     fn path(self) -> &'static str {
         match self {
@@ -51,7 +60,7 @@ impl Signal {
 /// How the collector is spoken to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// gRPC; usually port 4317. The default.
+    /// gRPC; usually port 4317. The default. An endpoint that accepts only HTTP gets that instead.
     Grpc,
     /// Protobuf in HTTP/1.1 requests; usually port 4318.
     HttpProtobuf,
@@ -75,6 +84,12 @@ pub struct CollectorSettings {
 }
 
 impl CollectorSettings {
+    /// The settings for HTTP at this gRPC endpoint.
+    pub(in crate::telemetry) fn over_http(&self, signal: Signal) -> Self {
+        let base = self.endpoint.trim_end_matches(signal.path()).trim_end_matches('/');
+        Self { protocol: Protocol::HttpProtobuf, endpoint: format!("{base}/{}", signal.path()), ..self.clone() }
+    }
+
     /// Masks the headers' values in a text from the collector, which may quote the credentials that it rejects.
     pub(in crate::telemetry) fn redact(&self, text: &str) -> String {
         // The last word is the token of `Bearer <token>`. Shorter values are flags and tenant numbers.
@@ -108,12 +123,22 @@ pub struct TlsSettings {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
-/// Reads what a signal's exporter is told.
-pub(super) fn read(environment: &mut Environment<'_>, signal: Signal) -> CollectorSettings {
+/// Reads what a signal's exporter is told. Returns `None` for an endpoint that is valid but not supported.
+pub(super) fn read(environment: &mut Environment<'_>, signal: Signal) -> Option<CollectorSettings> {
     const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-    let protocol = protocol(environment, signal);
-    let endpoint = endpoint(environment, signal, protocol);
+    if let Some((variable, text)) = environment.signal(signal, "ENDPOINT")
+        && ["unix:", "unix-abstract:", "vsock:", "xds:", "ipv4:", "ipv6:"].iter().any(|scheme| text.starts_with(scheme))
+    {
+        let items = signal.items();
+        environment.warn(format!(
+            "no {items} are exported, because the scheme of {variable} is not supported; use http or https"
+        ));
+        return None;
+    }
+    let found = environment.endpoint(signal);
+    let protocol = protocol(environment, signal).unwrap_or_else(|| default_protocol(found.as_ref(), signal));
+    let endpoint = endpoint(found, signal, protocol);
     let tls = endpoint.starts_with("https://").then(|| tls(environment, signal));
     let headers = match environment.signal(signal, "HEADERS") {
         None => Vec::new(),
@@ -127,25 +152,26 @@ pub(super) fn read(environment: &mut Environment<'_>, signal: Signal) -> Collect
         None => DEFAULT_TIMEOUT,
         Some((variable, _)) => environment.milliseconds(&variable).unwrap_or(DEFAULT_TIMEOUT),
     };
-    CollectorSettings { protocol, endpoint, tls, headers, gzip, timeout }
+    Some(CollectorSettings { protocol, endpoint, tls, headers, gzip, timeout })
 }
 
-fn protocol(environment: &mut Environment<'_>, signal: Signal) -> Protocol {
-    match environment.signal(signal, "PROTOCOL") {
-        None => Protocol::Grpc,
-        Some((_, name)) if name.eq_ignore_ascii_case("grpc") => Protocol::Grpc,
-        Some((_, name)) if name.eq_ignore_ascii_case("http/protobuf") => Protocol::HttpProtobuf,
-        Some((variable, name)) => {
-            environment.refuse(format!(
-                "unsupported protocol '{name}' in {variable}; use grpc (usually port 4317) or http/protobuf (port 4318)"
-            ));
-            Protocol::Grpc
-        }
+fn protocol(environment: &mut Environment<'_>, signal: Signal) -> Option<Protocol> {
+    let (variable, name) = environment.signal(signal, "PROTOCOL")?;
+    if name.eq_ignore_ascii_case("http/json") {
+        environment.warn(format!("http/json in {variable} is not supported; using http/protobuf"));
+        return Some(Protocol::HttpProtobuf);
     }
+    environment.choice(&variable, &[("grpc", Protocol::Grpc), ("http/protobuf", Protocol::HttpProtobuf)])
 }
 
-fn endpoint(environment: &mut Environment<'_>, signal: Signal, protocol: Protocol) -> String {
-    let found = environment.endpoint(signal);
+/// The fallback from gRPC finds only the standard path, so a signal's own path selects HTTP.
+fn default_protocol(endpoint: Option<&Endpoint>, signal: Signal) -> Protocol {
+    let Some(Endpoint { url, is_for_one_signal: true }) = endpoint else { return Protocol::Grpc };
+    let has_path = url.parse::<http::Uri>().is_ok_and(|uri| uri.path() != "/");
+    if has_path && !url.ends_with(signal.path()) { Protocol::HttpProtobuf } else { Protocol::Grpc }
+}
+
+fn endpoint(found: Option<Endpoint>, signal: Signal, protocol: Protocol) -> String {
     match (protocol, found) {
         (Protocol::Grpc, None) => DEFAULT_ENDPOINT.to_owned(),
         (Protocol::Grpc, Some(endpoint)) => endpoint.url,

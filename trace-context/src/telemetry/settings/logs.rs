@@ -17,7 +17,7 @@ pub(super) fn read(environment: &mut Environment<'_>) -> Option<ExportSettings> 
     if !environment.is_signal_wanted("OTEL_LOGS_EXPORTER", "OTEL_EXPORTER_OTLP_LOGS_ENDPOINT") {
         return None;
     }
-    let mut collector = collector::read(environment, Signal::Logs);
+    let mut collector = collector::read(environment, Signal::Logs)?;
     let export_timeout = environment.milliseconds("OTEL_BLRP_EXPORT_TIMEOUT").unwrap_or(DEFAULT_EXPORT_TIMEOUT);
     collector.timeout = collector.timeout.min(export_timeout);
     let queue_size = environment.count("OTEL_BLRP_MAX_QUEUE_SIZE").unwrap_or(DEFAULT_QUEUE_SIZE);

@@ -24,13 +24,14 @@ pub(super) fn read(environment: &mut Environment<'_>) -> Option<MetricSettings> 
     const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
     let is_wanted = environment.is_signal_wanted("OTEL_METRICS_EXPORTER", "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT");
-    is_wanted.then(|| {
-        let mut collector = collector::read(environment, Signal::Metrics);
-        let timeout = environment.milliseconds("OTEL_METRIC_EXPORT_TIMEOUT").unwrap_or(DEFAULT_TIMEOUT);
-        collector.timeout = collector.timeout.min(timeout);
-        let interval = environment.milliseconds("OTEL_METRIC_EXPORT_INTERVAL").unwrap_or(DEFAULT_INTERVAL);
-        let preference = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE";
-        let is_delta = environment.choice(preference, &[("cumulative", false), ("delta", true)]).unwrap_or(false);
-        MetricSettings { collector, interval, is_delta }
-    })
+    if !is_wanted {
+        return None;
+    }
+    let mut collector = collector::read(environment, Signal::Metrics)?;
+    let timeout = environment.milliseconds("OTEL_METRIC_EXPORT_TIMEOUT").unwrap_or(DEFAULT_TIMEOUT);
+    collector.timeout = collector.timeout.min(timeout);
+    let interval = environment.milliseconds("OTEL_METRIC_EXPORT_INTERVAL").unwrap_or(DEFAULT_INTERVAL);
+    let preference = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE";
+    let is_delta = environment.choice(preference, &[("cumulative", false), ("delta", true)]).unwrap_or(false);
+    Some(MetricSettings { collector, interval, is_delta })
 }

@@ -117,9 +117,33 @@ fn endpoint_that_cannot_be_reached_is_refused() {
 }
 
 #[test]
-fn protocol_that_is_not_built_in_is_refused() {
-    let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318");
-    check_refused(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")], "unsupported protocol 'http/json'");
+fn an_unsupported_protocol_or_grpc_target_only_warns() {
+    for (name, used) in [("http/json", Protocol::HttpProtobuf), ("thrift", Protocol::Grpc)] {
+        let protocol = ("OTEL_EXPORTER_OTLP_PROTOCOL", name);
+        check_warned(&[("OTEL_TRACES_EXPORTER", "otlp"), protocol], name);
+        assert_eq!(read_collector(&[protocol]).protocol, used);
+    }
+    let socket = [("OTEL_EXPORTER_OTLP_ENDPOINT", "unix:///run/otel.sock")];
+    check_warned(&socket, "no spans are exported");
+    assert_eq!(read(&socket).unwrap().export, None);
+}
+
+#[test]
+fn port_443_gets_credentials_only_over_tls() {
+    let (key, insecure) = (("OTEL_EXPORTER_OTLP_HEADERS", "key=1"), ("OTEL_EXPORTER_OTLP_INSECURE", "true"));
+    for (given, others, used) in [
+        ("otel:443", &[][..], "https://otel:443"),
+        ("dns:///otel:443", &[], "https://otel:443"),
+        ("HTTPS://otel", &[], "https://otel"),
+        ("http://[::1]:443/", &[key], "https://[::1]:443/"),
+        ("http://a:b@otel:443", &[], "https://a:b@otel:443"),
+        ("http://otel:443", &[], "http://otel:443"),
+        ("otel:443", &[key, insecure], "http://otel:443"),
+        ("otel:4430", &[key], "http://otel:4430"),
+    ] {
+        let collector = read_collector(&[&[("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", given)], others].concat());
+        assert_eq!((collector.endpoint.as_str(), collector.tls.is_some()), (used, used.starts_with("https")));
+    }
 }
 
 #[test]
@@ -223,7 +247,7 @@ fn limits_are_the_specifications_unless_a_variable_says_otherwise() {
 #[test]
 fn every_problem_is_told_at_once() {
     let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "ftp://collector");
-    let error = read(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "thrift")]).unwrap_err();
+    let error = read(&[endpoint, ("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", "http://")]).unwrap_err();
     assert_eq!(error.problems.len(), 2);
 }
 

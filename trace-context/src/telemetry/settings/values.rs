@@ -151,14 +151,30 @@ impl<'a> Environment<'a> {
     /// A signal's endpoint with its scheme, if one is set.
     pub(super) fn endpoint(&mut self, signal: Signal) -> Option<Endpoint> {
         let (variable, text) = self.signal(signal, "ENDPOINT")?;
-        let has_scheme = text.contains("://");
-        let is_secure = self.signal(signal, "INSECURE").is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
-        let scheme = if is_secure { "https" } else { "http" };
-        let url = if has_scheme { text.clone() } else { format!("{scheme}://{text}") };
+        // `dns:///host:port` is gRPC's long form of `host:port`.
+        let target = text.trim_start_matches("dns:///");
+        let (given, address) = match target.split_once("://") {
+            Some((scheme, address)) => (Some(scheme.to_ascii_lowercase()), address),
+            None => (None, target),
+        };
+        let insecure = self.signal(signal, "INSECURE").map(|(_, value)| value.to_ascii_lowercase());
+        let expects_tls = insecure.as_deref() != Some("true")
+            && format!("http://{address}").parse::<Uri>().is_ok_and(|uri| uri.port_u16() == Some(443));
+        let has_credentials = address.contains('@') || self.signal(signal, "HEADERS").is_some();
+        let scheme = match given.as_deref() {
+            Some("http") if expects_tls && has_credentials => {
+                self.warn(format!("{variable} would send credentials to port 443 in plain text; using https"));
+                "https"
+            }
+            Some(scheme) => scheme,
+            None if expects_tls || insecure.as_deref() == Some("false") => "https",
+            None => "http",
+        };
+        let url = format!("{scheme}://{address}");
         let (text, shown) = (redact::url(&text), redact::url(&url));
         match url.parse::<Uri>() {
             Ok(uri) if is_reachable(&uri) => {
-                if !has_scheme {
+                if given.is_none() {
                     self.warn(format!("{variable} '{text}' has no scheme; using '{shown}'"));
                 }
             }

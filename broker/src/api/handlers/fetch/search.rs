@@ -291,6 +291,9 @@ impl Place {
     pub(super) fn count_bytes(&self) {
         if let (Found::Records(records), Ok(held)) = (&self.found, &self.held) {
             held.fetched(records.length());
+            if self.wanted.fetch_offset == self.marks.log_start_offset {
+                held.note_start_fetched();
+            }
         }
     }
 
@@ -342,7 +345,7 @@ fn diverging_epoch(held: &Partition, wanted: &Wanted) -> Option<EpochEndOffset> 
     if wanted.last_fetched_epoch < 0 {
         return None;
     }
-    let (epoch, end_offset) = held.end_of_epoch(wanted.last_fetched_epoch).unwrap_or((-1, 0));
+    let (epoch, end_offset) = held.end_of_consumed_epoch(wanted.last_fetched_epoch);
     let diverges = epoch < wanted.last_fetched_epoch || end_offset < wanted.fetch_offset;
     diverges.then_some(EpochEndOffset { epoch, end_offset })
 }

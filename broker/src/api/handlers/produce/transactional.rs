@@ -110,7 +110,10 @@ pub(super) fn addition(call: &Call, request: &ProduceRequest) -> Option<Addition
             }
         }
     }
-    Some(Addition { transactional_id: Arc::from(&**transactional_id), producer: producer?, partitions })
+    let (transactional_id, producer) = (Arc::from(&**transactional_id), producer?);
+    let may_write = |topic: &str| call.access().is_allowed_quietly(Operation::Write, Resource::Topic(topic));
+    call.broker.transactions.reserve_if_due(&transactional_id, producer, may_write);
+    Some(Addition { transactional_id, producer, partitions })
 }
 
 impl Addition {

@@ -139,7 +139,7 @@ impl GroupShard {
             return match commit.generation {
                 ..0 if is_full => Err(ErrorCode::CoordinatorNotAvailable),
                 ..0 => Ok(()),
-                _ if commit.knows_group_id_not_found => Err(ErrorCode::GroupIdNotFound),
+                _ if commit.knows_group_id_not_found && !self.limits.follows_restore => Err(ErrorCode::GroupIdNotFound),
                 _ if commit.producer.is_some() => Err(ErrorCode::IllegalGeneration),
                 // Kafka answers ILLEGAL_GENERATION, after which librdkafka commits again without a generation. That is accepted,
                 // and skips records if the group was lost in a restore.

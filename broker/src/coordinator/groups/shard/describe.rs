@@ -24,6 +24,15 @@ impl GroupShard {
         self.groups.get(group_id).map_or(0, |scheduled| scheduled.group.member_count())
     }
 
+    /// The topics that a group's members subscribe to; `None` without members, or if they are unknown.
+    pub(crate) fn member_topics(&self, group_id: &str) -> Option<std::collections::BTreeSet<String>> {
+        let scheduled = self.groups.get(group_id).filter(|scheduled| scheduled.group.member_count() > 0)?;
+        match &scheduled.group {
+            AnyGroup::Classic(group) => group.topics_read(),
+            AnyGroup::Modern(group) => group.topics_read(),
+        }
+    }
+
     fn is_shown(&self, group_id: &str, group: &AnyGroup) -> bool {
         let Some(group) = group.classic() else { return !group.is_dead() };
         match group.state() {

@@ -18,6 +18,10 @@ impl GroupShard {
         self.offsets.get(group_id, topic, partition)
     }
 
+    pub(crate) fn has_members(&self, group_id: &str) -> bool {
+        self.group(group_id).is_some_and(|group| group.member_count() > 0)
+    }
+
     /// Everything a group has committed, in order of topic: for requests that name no topics.
     pub(crate) fn all_committed(&self, group_id: &str) -> Vec<FetchedTopic<'_>> {
         self.offsets

@@ -45,6 +45,8 @@ impl GroupShard {
                 self.with_modern(group_id, now, actions, handle).unwrap_or(Err(ErrorCode::GroupIdNotFound.into()))
             }
             _ if may_create && heartbeat.epoch == JOIN_EPOCH => self.create(group_id, kind, now, actions, handle),
+            // A client rejoins after this error, and stops after GROUP_ID_NOT_FOUND.
+            _ if may_create && self.limits.follows_restore => Err(ErrorCode::UnknownMemberId.into()),
             _ => Err(self.not_found(group_id, kind)),
         };
         self.held.answer(waiter, Answer::Heartbeat(result), actions);

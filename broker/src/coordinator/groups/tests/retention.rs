@@ -164,3 +164,35 @@ fn offsets_of_a_deleted_topic_are_forgotten_and_those_of_others_stay() {
     assert!(harness.shard.committed(GROUP, "orders", 4).is_none());
     assert_eq!(harness.shard.committed(GROUP, "stock", 0).map(|committed| committed.offset), Some(9));
 }
+
+/// The positions of an active group in partitions 0 and 1.
+fn positions(harness: &Harness) -> Option<[Option<i64>; 2]> {
+    let reading = harness.shard.readings(GROUP, harness.now.wall_ms).remove("orders")?;
+    Some([0, 1].map(|index| reading.offsets.get(&index).copied().or(reading.subscribed_ms.and(Some(0)))))
+}
+
+#[test]
+fn a_consumer_that_assigns_its_partitions_reads_only_those_until_a_day_after_its_commit() {
+    let mut harness = Harness::new();
+    harness.commit("", -1, 7);
+    pass_days(&mut harness, 1);
+    assert_eq!(positions(&harness), Some([Some(7), None]));
+    pass_days(&mut harness, 1);
+    harness.restart();
+    assert_eq!(positions(&harness), None);
+}
+
+#[test]
+fn a_group_reads_all_partitions_until_a_day_after_its_last_member_has_left() {
+    let mut harness = Harness::new();
+    harness.commit("", -1, 7);
+    pass_days(&mut harness, 3);
+    let (leader, follower, _) = harness.stable_pair();
+    assert_eq!(positions(&harness), Some([Some(7), Some(0)]));
+    harness.leave(&[(&leader, None), (&follower, None)]);
+    pass_days(&mut harness, 1);
+    harness.restart();
+    assert_eq!(positions(&harness), Some([Some(7), Some(0)]));
+    pass_days(&mut harness, 1);
+    assert_eq!(positions(&harness), None);
+}

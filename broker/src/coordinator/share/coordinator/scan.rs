@@ -95,6 +95,20 @@ impl Scan {
     }
 }
 
+/// Whether `offsets` hold more than transaction markers and aborted records. An open transaction and an unreadable batch
+/// count as records. Blocks.
+pub(crate) fn has_records(partition: &Partition, offsets: Range<i64>) -> bool {
+    let mut wanted = Wanted { offsets, bytes_max: COLD_BYTES, isolation: Isolation::ReadCommitted };
+    while !wanted.offsets.is_empty() {
+        let Ok(Some(Scan { batches, .. })) = Scan::of(partition, &wanted, ReadFrom::Disk) else { return true };
+        if batches.iter().any(|batch| batch.is_deliverable && batch.first < wanted.offsets.end) {
+            return true;
+        }
+        wanted.offsets.start = batches.iter().fold(wanted.offsets.start, |last, batch| last.max(batch.last)) + 1;
+    }
+    false
+}
+
 /// The offset below which a group may read.
 pub(crate) fn readable_end(partition: &Partition, isolation: Isolation) -> i64 {
     let offsets = partition.offsets();

@@ -12,6 +12,9 @@ use super::{HostedShard, TransactionCoordinator};
 use crate::coordinator::runtime::Incarnation;
 use crate::storage::names::is_internal;
 
+/// A transaction with this many topics is expected to add topics that its producer has not used yet.
+const MANY_TOPICS: usize = 24;
+
 /// An addition that the coordinator has been asked for.
 pub(crate) struct PendingAddition {
     shard: Arc<HostedShard>,
@@ -32,7 +35,6 @@ impl TransactionCoordinator {
         partitions: Vec<TopicPartition>,
     ) -> Result<PendingAddition, ErrorCode> {
         let shard = Arc::clone(self.shard(transactional_id)?);
-        self.reserve_if_due(&shard, transactional_id, producer);
         let (incarnation, (sender, answer)) = (shard.incarnation(), oneshot::channel());
         let add = |waiter| AddPartitions { waiter, producer, protocol: Protocol::EpochBump, partitions };
         let reply = move |outcome| {
@@ -57,24 +59,36 @@ impl TransactionCoordinator {
 
     /// Reserves the partitions that a large transaction is likely to add; `reservation.rs` argues why that is safe. Call it
     /// before an addition, without a partition's lock.
-    pub(crate) fn reserve_if_due(&self, shard: &HostedShard, transactional_id: &Arc<str>, producer: ProducerIdentity) {
+    pub(crate) fn reserve_if_due(
+        &self,
+        transactional_id: &Arc<str>,
+        producer: ProducerIdentity,
+        may_write: impl Fn(&str) -> bool,
+    ) {
+        let Ok(shard) = self.shard(transactional_id) else { return };
         let Ok(Some((added, allowance))) = shard.ask(|core, _| core.due_reservation(transactional_id, producer)) else {
             return;
         };
         let topics = self.writer.topics.snapshot().sorted();
-        let used = topics.iter().filter(|topic| !is_internal(&topic.name)).filter(|topic| {
-            added.contains(&topic.name) || topic.partitions.iter().any(|partition| partition.has_producer(producer.id))
-        });
-        let mut partitions: BTreeSet<_> = used
-            .flat_map(|topic| &topic.partitions)
-            .filter(|partition| !partition.is_offline() && partition.open_transaction_epoch(producer.id).is_none())
-            .map(|partition| (Arc::clone(partition.topic()), partition.index()))
-            .take(allowance.saturating_add(1))
-            .collect();
-        // With only some of them, adding any other would write a larger record than without a reservation.
-        if partitions.len() > allowance {
-            partitions.clear();
-        }
+        let prefix = common_prefix(&added);
+        let is_similar = |name: &str| name.starts_with(&prefix) && !name.starts_with("__");
+        let choose = |with_new_topics: bool| {
+            let likely = topics.iter().filter(|topic| !is_internal(&topic.name)).filter(|topic| {
+                added.contains(&topic.name)
+                    || topic.partitions.iter().any(|partition| partition.has_producer(producer.id))
+                    || with_new_topics && is_similar(&topic.name) && may_write(&topic.name)
+            });
+            let partitions: BTreeSet<_> = likely
+                .flat_map(|topic| &topic.partitions)
+                .filter(|partition| !partition.is_offline() && partition.open_transaction_epoch(producer.id).is_none())
+                .map(|partition| (Arc::clone(partition.topic()), partition.index()))
+                .take(allowance.saturating_add(1))
+                .collect();
+            // With only some of them, adding any other would write a larger record than without a reservation.
+            let fits = partitions.len() <= allowance && shard.ask(|core, _| core.can_reserve(&partitions)) == Ok(true);
+            fits.then_some(partitions)
+        };
+        let partitions = choose(added.len() >= MANY_TOPICS).or_else(|| choose(false)).unwrap_or_default();
         let _ = shard.ask(|core, _| core.reserve(transactional_id, producer, partitions));
     }
 }
@@ -106,4 +120,13 @@ fn outcome(answer: Result<Answer, ErrorCode>) -> Result<(), ErrorCode> {
         Answer::Refused(error) => Err(error),
         Answer::Producer(_) | Answer::NeedsProducerId => Err(ErrorCode::CoordinatorNotAvailable),
     }
+}
+
+/// The start that these topics' names share, apart from those for offsets and progress.
+fn common_prefix(topics: &BTreeSet<Arc<str>>) -> String {
+    let mut names = topics.iter().filter(|name| !name.starts_with("__"));
+    let (Some(first), Some(last)) = (names.next(), names.next_back()) else { return String::new() };
+    let shared: String =
+        first.chars().zip(last.chars()).take_while(|(one, other)| one == other).map(|it| it.0).collect();
+    shared.trim_end_matches(|it: char| it.is_ascii_digit()).to_owned()
 }

@@ -73,6 +73,11 @@ impl TransactionShard {
         Some((transaction.partitions.keys().map(|(topic, _)| Arc::clone(topic)).collect(), allowance))
     }
 
+    /// Whether there is memory to spare for a reservation.
+    pub(crate) fn can_reserve(&self, partitions: &BTreeSet<TopicPartition>) -> bool {
+        self.limits.memory.transactions.has_room(partitions_bytes(partitions.iter()), RESERVED_PERCENT)
+    }
+
     /// Reserves partitions, if that is still due and memory is plentiful. The next addition writes them.
     pub(crate) fn reserve(
         &mut self,
@@ -80,7 +85,7 @@ impl TransactionShard {
         producer: ProducerIdentity,
         mut partitions: BTreeSet<TopicPartition>,
     ) {
-        let has_room = self.limits.memory.transactions.has_room(partitions_bytes(partitions.iter()), RESERVED_PERCENT);
+        let has_room = self.can_reserve(&partitions);
         if let Ok(transaction) = self.of_producer(transactional_id, producer)
             && transaction.reservation.allowance().is_some()
         {

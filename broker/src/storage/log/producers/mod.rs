@@ -63,6 +63,12 @@ impl ProducerStates {
         self.producer(header.producer_id).map_or(Ok(Verdict::Append), |producer| producer.check(header))
     }
 
+    /// The offset of a producer's last record, or -1. `None` if it is unknown or has an open transaction.
+    pub(super) fn last_offset_outside_transaction(&self, producer_id: i64) -> Option<i64> {
+        let producer = self.producer(producer_id).filter(|it| it.open_transaction().is_none())?;
+        Some(producer.snapshot(producer_id).last_offset)
+    }
+
     /// Records a data batch that stands in the log; its header has its final offsets. A transactional one opens a
     /// transaction at its first offset, unless its producer has one open.
     pub(super) fn note(&mut self, header: &BatchHeader) {
@@ -270,8 +276,12 @@ impl ProducerStates {
         }
     }
 
+    /// The offset of a producer's last record.
+    pub(crate) fn last_offset_of(&self, producer_id: i64) -> Option<i64> {
+        Some(self.producer(producer_id)?.snapshot(producer_id).last_offset)
+    }
+
     /// Transactions without a marker, by first offset.
-    #[cfg_attr(not(test), allow(dead_code, reason = "for DescribeProducers, which comes with the coordinator"))]
     pub(crate) fn open_transactions(&self) -> impl Iterator<Item = OpenTransaction> {
         self.known.iter().flat_map(|known| {
             known.transactions.open().filter_map(|(first_offset, producer_id)| {

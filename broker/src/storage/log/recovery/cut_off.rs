@@ -62,7 +62,12 @@ fn copy_to(copy: &dyn DiskFile, file: &dyn DiskFile, from: u64, length: u64) -> 
 
 /// Position and base offset of the first whole batch from `from` on whose offset is `least` or a later one that so many
 /// bytes can hold.
-fn first_whole_batch(file: &Arc<dyn DiskFile>, from: u64, end: u64, least: i64) -> io::Result<Option<(u64, i64)>> {
+pub(super) fn first_whole_batch(
+    file: &Arc<dyn DiskFile>,
+    from: u64,
+    end: u64,
+    least: i64,
+) -> io::Result<Option<(u64, i64)>> {
     let most = least.saturating_add_unsigned(end - from);
     let mut checksummed = 0;
     let mut buffer = vec![0; CHUNK_BYTES + MAGIC.0];

@@ -16,6 +16,7 @@ use super::super::scan::BatchScanner;
 use super::super::segment::Segment;
 use super::cut_off::keep_cut_off;
 use super::damage::{damaged, end_of_batches, is_zero, missing, quarantine};
+use super::loss;
 use crate::storage::disk::FileKind;
 
 /// What of a log is believed.
@@ -132,6 +133,9 @@ impl<'a> SegmentLoader<'a> {
                         // What is missing below the recovery point is told of: nothing is touched then.
                         if self.next_offset >= trust.below {
                             self.was_truncated |= next.is_some();
+                            if end < trust.end {
+                                loss::record_segments(self.files, &bases[place + 1..], end)?;
+                            }
                             quarantine(self.files, &bases[place + 1..], &trust.quarantined)?;
                         }
                         break;
@@ -373,6 +377,7 @@ impl<'a> SegmentLoader<'a> {
             if !is_zero && self.next_offset < trust.end {
                 self.was_truncated = true;
                 let file = segment.file(self.files)?;
+                loss::record_cut(self.files, &file, segment.size, self.next_offset)?;
                 keep_cut_off(self.files, &file, segment.size, length, self.next_offset, &trust.quarantined)?;
             }
             if !is_grown {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::emitter::{Emitter, Output};
 use crate::capture::Layout;
-use crate::capture::snapshot::Hold;
+use crate::capture::snapshot::{Cause, Hold, Work};
 use crate::config::ConnectorConfig;
 use crate::connector::error::Ended;
 use crate::connector::stream::writer::Writer;
@@ -119,9 +119,9 @@ impl<'a> Deletes<'a> {
                 (!self.can_read, Hold::Unreadable),
             ];
             let hold = holds.into_iter().find(|(applies, _)| *applies).map(|(_, hold)| hold);
-            if hold.is_some() || !layout.publishes_deletes() {
-                snapshots
-                    .update(|snapshotter| snapshotter.end_resync(oid, hold.filter(|_| layout.publishes_deletes())));
+            let is_needed = layout.publishes_deletes() && snapshotter.state().notes(oid).work != Some(Work::Rows);
+            if hold.is_some() || !is_needed {
+                snapshots.update(|snapshotter| snapshotter.end_resync(oid, if is_needed { hold } else { None }));
                 return Ok(());
             }
             emitter.created = Some(Created {
@@ -143,12 +143,18 @@ impl<'a> Deletes<'a> {
         // The status also lists the tables that are left out.
         let layout = Arc::clone(&current.layout);
         let is_shared = self.config.status.tables().filter(|table| table.topic == **layout.topic()).count() > 1;
+        let (state, oid) = (snapshotter.state(), current.oid);
+        let is_requested = state.stale().get(&oid).is_some_and(|stale| stale.0 == Cause::Request);
         current.sweep = Some(Sweep::start(Order {
             config: self.config.clone(),
             url: self.url.clone(),
             layout,
             since: current.since,
             is_shared,
+            unpublished: snapshotter.is_swept(oid).then(|| Arc::clone(&snapshotter.tables()[&oid])),
+            notes: state.notes(oid),
+            is_requested,
+            hold: snapshotter.deletes_hold(is_requested),
         }));
         Ok(())
     }
@@ -167,10 +173,9 @@ impl<'a> Deletes<'a> {
         let Some(swept) = current.sweep.as_mut().and_then(|sweep| sweep.watermark(content)) else { return Ok(false) };
         let (oid, mut end) = (current.oid, None);
         match swept {
-            Swept::End(hold) if current.must_repeat && hold.is_none_or(|hold| hold == Hold::Retention) => {
-                self.current = None
-            }
+            Swept::End(_) if current.must_repeat => self.current = None,
             Swept::End(hold) => end = Some(hold),
+            Swept::Refilled => snapshots.update(|snapshotter| snapshotter.mark_refilled(oid)),
             Swept::Keys(keys) => {
                 let name = snapshots.snapshotter().tables()[&oid].name.clone();
                 let counters = self.config.status.table(&name, current.layout.topic());

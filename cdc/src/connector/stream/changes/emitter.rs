@@ -150,7 +150,7 @@ impl<'a> Emitter<'a> {
         let operation = operation(change);
         let change = output.change(Rows::of(change, partitions));
         match self.build(&mut layout, &change, output).await? {
-            Some(reason) => Box::pin(self.poison(&layout, &change, reason, output)).await?,
+            Some(reason) => Box::pin(self.poison(&layout, &change, reason, self.config.on_error, output)).await?,
             None if layout.publishes(&change) => {
                 if let Some(begin) =
                     output.transaction.is_empty().then(|| self.capture.begin(output.transaction)).flatten()
@@ -200,13 +200,14 @@ impl<'a> Emitter<'a> {
         &mut self,
         target: &mut Target,
         (index, row): (usize, &[Cell]),
+        on_error: OnError,
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
         let mut layout = self.take_layout(target, output.writer).await?;
         output.position = output.writer.snapshot_row(&output.position, row);
         let change = Change { number: index as u32, ..output.change(Rows::Read(row)) };
         match self.build(&mut layout, &change, output).await? {
-            Some(reason) => Box::pin(self.poison(&layout, &change, reason, output)).await?,
+            Some(reason) => Box::pin(self.poison(&layout, &change, reason, on_error, output)).await?,
             None => {
                 self.send(output).await?;
                 target.counters.add(TableOperation::Read, 1);
@@ -289,12 +290,16 @@ impl<'a> Emitter<'a> {
         layout: &Layout,
         change: &Change<'_>,
         reason: Reason,
+        on_error: OnError,
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
         let (position, ConnectorConfig { slot, dead_letter_topic: topic, .. }) = (&output.position, self.config);
         self.has_skipped = true;
         let is_final = output.writer.refusal(position).is_some_and(|refusal| refusal.is_final);
-        match self.config.on_error {
+        if on_error != OnError::DeadLetter && output.open.is_some() {
+            output.writer.relay().reject(output.transaction.trace(), position, None);
+        }
+        match on_error {
             OnError::Skip => {
                 output.writer.skip_part(position, &*reason);
                 Ok(())

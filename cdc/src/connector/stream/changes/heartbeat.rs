@@ -7,6 +7,7 @@ use tokio::time::{Interval, MissedTickBehavior, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::ConnectorConfig;
+use crate::postgres::profile::Profile;
 use crate::postgres::{Control, ControlError, PostgresUrl};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,7 +46,7 @@ fn timer(period: Duration) -> Interval {
 /// connector, whose slot advances without it.
 async fn run_action(url: PostgresUrl, query: String, mut timer: Interval) {
     // Closing the connection would not end a statement that waits for a lock.
-    let query = format!("set local statement_timeout = {}; {query}", QUERY_TIMEOUT.as_millis() / 2);
+    let query = format!("{} {query}", Profile::within(QUERY_TIMEOUT / 2));
     let (mut connection, mut is_failing) = (None, false);
     loop {
         timer.tick().await;

@@ -22,7 +22,7 @@ use super::reader::Reader;
 use super::writer::Writer;
 use crate::capture::snapshot::{Cause, Snapshotter};
 use crate::capture::{CONTEXT_PREFIX, Transaction};
-use crate::config::{ConnectorConfig, Delivery};
+use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::connector::error::Ended;
 use crate::connector::row::ChangeId;
 use crate::postgres::pgoutput::{Change, Message, Needed, TableMessage};
@@ -95,7 +95,7 @@ impl<'a> ChangeHandler<'a> {
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
         let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
-        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none());
+        let snapshots = Snapshots::start(config, &url, writer.client(), state, is_taken_over && state.is_none());
         let may_have_gaps =
             state.is_some() || config.capture.snapshot.reads_tables() || config.adopt_slot || config.accept_timeline;
         let mut tick = tokio::time::interval(Duration::from_secs(1));
@@ -294,8 +294,8 @@ impl<'a> ChangeHandler<'a> {
                 let is_sent = self.snapshots.update(|snapshotter| {
                     let cause = vanished::find(self.config, snapshotter, target, described, (is_reflected, &change));
                     cause
-                        .or(is_skipped_truncate.then_some(Cause::Truncated))
                         .into_iter()
+                        .chain(is_skipped_truncate.then_some(Cause::Truncated))
                         .for_each(|cause| snapshotter.mark_stale(oid, cause));
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
                 });
@@ -336,7 +336,8 @@ impl<'a> ChangeHandler<'a> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         if prefix == CONTEXT_PREFIX {
             if let Err(error) = transaction.set_context(content) {
-                tracing::warn!(commit_lsn = %position.commit_lsn, "invalid {CONTEXT_PREFIX} message: {error}");
+                let place = format!("a {CONTEXT_PREFIX} message committed at {}", position.commit_lsn);
+                self.config.status.add_unreadable_context(place, error);
             }
             return Ok(());
         }
@@ -350,11 +351,13 @@ impl<'a> ChangeHandler<'a> {
         if let Some(chunk) = self.snapshots.message(prefix, content, lsn) {
             let (target, oid) = (self.relations.snapshotted(&chunk.table), chunk.table.details.oid);
             (output.position.table, output.lsn, has_chunk) = (target.name.to_string().into(), chunk.lsn, true);
+            let is_skippable = chunk.is_unasked && self.config.on_error == OnError::Stop;
+            let on_error = if is_skippable { OnError::Skip } else { self.config.on_error };
             for (index, row) in chunk.rows.into_iter().enumerate() {
                 if index == 0 {
                     self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
                 }
-                if let Err(ended) = self.emitter.snapshot_row(target, (index, &row), &mut output).await {
+                if let Err(ended) = self.emitter.snapshot_row(target, (index, &row), on_error, &mut output).await {
                     self.skip((oid, chunk.table.name.clone()), &table_problem(ended)?, writer).await?;
                     break;
                 }

@@ -33,7 +33,9 @@ pub(super) fn find(
     }
     let (Change::Insert { new } | Change::Update { new, .. }) = change else { return None };
     let is_gone = |(column, cell): (&Column, &Cell)| lacks_label(table, column, cell) && is_published(column);
-    (is_reflected && !table.storage.labels.is_empty() && columns.iter().zip(new).any(is_gone)).then_some(Cause::Columns)
+    let gone =
+        (is_reflected && !table.storage.labels.is_empty()).then(|| columns.iter().zip(new).position(is_gone))??;
+    Some(if target.described.key_flags[gone] { Cause::Rewritten } else { Cause::Columns })
 }
 
 fn lacks_label(table: &CapturedTable, column: &Column, cell: &Cell) -> bool {

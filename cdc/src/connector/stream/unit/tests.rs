@@ -186,3 +186,15 @@ proptest! {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_interval_spaces_the_commits_of_any_stream_within_the_transaction_timeout() {
+    for (rows, timeout_s, wait_ms) in [(1, 10, 500), (200, 10, 500), (1, 1, 250)] {
+        let (now, wait) = (Instant::now(), Duration::from_millis(wait_ms));
+        let mut unit = Unit::new(unit().progress().clone(), Duration::from_millis(500), Duration::from_secs(timeout_s));
+        unit.take(now);
+        (1..=rows).for_each(|row| add_transaction(&mut unit, row * 10, 100));
+        assert_eq!(unit.ready_at(0), Some(now + wait));
+        assert_eq!([wait / 2, wait].map(|age| unit.is_due(now + age, 0)), [false, true]);
+    }
+}

@@ -1,0 +1,44 @@
+# The suites that are too slow for every change, or need more tools. tests/README.md describes them.
+name: slow
+
+on:
+  schedule:
+    - cron: "17 2 * * 0"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  suite:
+    name: make ${{ matrix.make }}
+    strategy:
+      fail-fast: false
+      matrix:
+        make:
+          - browser-tests
+          - test-s3
+          - test-postgres VERSIONS="13 14"
+          - test-postgres VERSIONS=17
+          - test-postgres VERSIONS=18
+          - test-patroni
+          - test-growth PILLION=target/release/pillion
+          - dist test-packages PILLION=target/release/pillion
+          - test-year SEEDS=0..50 JOBS=3
+          - test-year SEEDS=50..100 JOBS=3
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      # The targets install rclone, etcd and pg_upgrade with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # The runner has a browser.
+      - if: matrix.make == 'browser-tests'
+        run: sudo apt-get update && sudo apt-get install --yes python3-websockets
+      - if: contains(matrix.make, 'target/release')
+        run: make build
+      # As root, so that test-needs installs what is missing.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-needs ${{ matrix.make }}

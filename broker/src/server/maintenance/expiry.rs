@@ -1,0 +1,114 @@
+//! Retention, and the recording of the records that it deletes before an active group has read them.
+//!
+//! The groups are checked before a log's start moves, because a consumer resets its position as soon as it has.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use pillion_wire::ErrorCode;
+
+use crate::coordinator::groups::description::GroupType;
+use crate::coordinator::groups::shard::activity::Reading;
+use crate::coordinator::share::coordinator::scan::has_records;
+use crate::metadata::catalogue::TopicsSnapshot;
+use crate::partition::{Isolation, Partition};
+use crate::state::BrokerState;
+use crate::storage::losses::{self, LossKind, Subject};
+
+/// The prefix of the groups to which subscriptions commit without joining them.
+const SUBSCRIPTION: &str = "pillion-subscription-";
+
+struct Expiring<'a> {
+    partition: &'a Partition,
+    offsets: Range<i64>,
+}
+
+/// Moves the logs' starts, except where a loss cannot be recorded yet. Returns whether there are segments to delete.
+pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, now_ms: i64) -> bool {
+    let partitions = || topics.all().flat_map(|topic| &topic.partitions);
+    let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
+    for partition in partitions() {
+        let offsets = partition.expiring(now_ms);
+        if !offsets.is_empty() {
+            by_topic.entry(partition.topic()).or_default().push(Expiring { partition, offsets });
+        }
+    }
+    match record_unread(broker, &mut by_topic, now_ms) {
+        Ok(()) => {}
+        // An unreadable coordinator must not fill the disk.
+        Err(ErrorCode::CoordinatorNotAvailable) => {
+            let detail = "Retention deleted records while the positions of some groups could not be read.";
+            by_topic.retain(|topic, _| record(broker, LossKind::Expired, topic, None, detail).is_ok());
+        }
+        // A coordinator is loading or stopping.
+        Err(_) => by_topic.clear(),
+    }
+    for Expiring { partition, offsets } in by_topic.values().flatten() {
+        partition.apply_retention(offsets.end);
+    }
+    partitions().any(|partition| partition.has_segments_below_start())
+}
+
+/// Records each group's losses, and removes the topics for which that fails.
+fn record_unread(
+    broker: &BrokerState,
+    by_topic: &mut BTreeMap<&str, Vec<Expiring<'_>>>,
+    now_ms: i64,
+) -> Result<(), ErrorCode> {
+    if by_topic.is_empty() {
+        return Ok(());
+    }
+    for shard in broker.groups.shards() {
+        for group in shard.ask(|core, _| core.list())? {
+            let name = &group.group_id;
+            let has_members = name.starts_with(SUBSCRIPTION) || shard.ask(|core, _| core.member_count(name))? > 0;
+            let kind = if has_members { LossKind::Expired } else { LossKind::Unattended };
+            let readings = match group.group_type {
+                GroupType::Share => {
+                    let topic_ids = shard.ask(|core, _| core.active_share_topics(name, now_ms))?;
+                    broker.shares.readings(name, &topic_ids)?
+                }
+                GroupType::Classic | GroupType::Consumer => shard.ask(|core, _| core.readings(name, now_ms))?,
+            };
+            for (topic, reading) in readings {
+                let detail = by_topic.get(&*topic).and_then(|expiring| describe_unread(expiring, &reading));
+                if detail.is_some_and(|detail| record(broker, kind, &topic, Some(name), &detail).is_err()) {
+                    by_topic.remove(&*topic);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn describe_unread(expiring: &[Expiring<'_>], reading: &Reading) -> Option<String> {
+    let mut unread = expiring.iter().filter_map(|Expiring { partition, offsets }| {
+        let unread = first_needed(partition, reading)?.max(offsets.start)..offsets.end;
+        has_records(partition, unread.clone()).then_some((partition.index(), unread))
+    });
+    let (index, Range { start, end }) = unread.next()?;
+    let others = match unread.count() {
+        0 => String::new(),
+        count => format!(", and records in {count} of the other partitions,"),
+    };
+    Some(format!(
+        "Retention deleted offsets {start} to {} of partition {index}{others} before the group had committed them.",
+        end - 1
+    ))
+}
+
+fn first_needed(partition: &Partition, reading: &Reading) -> Option<i64> {
+    if let Some(offset) = reading.offsets.get(&partition.index()) {
+        return Some(*offset);
+    }
+    let first = partition.first_at_or_after(reading.subscribed_ms?, Isolation::ReadUncommitted);
+    first.map_or(Some(0), |found| Some(found?.offset))
+}
+
+fn record(broker: &BrokerState, kind: LossKind, topic: &str, group: Option<&Arc<str>>, detail: &str) -> io::Result<()> {
+    let subject = Subject { kind, topic: Some(topic.to_owned()), group: group.map(Arc::to_string) };
+    losses::record(broker.partitions.disk(), broker.data_directory(), subject, detail)
+        .inspect_err(|error| tracing::warn!(topic, %error, "cannot record the loss, so the records are kept for now"))
+}

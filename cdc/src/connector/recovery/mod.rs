@@ -1,0 +1,286 @@
+//! Fills a gap from the outbox table, after the slot was lost or the server replaced.
+//!
+//! ```text
+//!  1  lock, diagnose, and fence the former producer
+//!  2  create a temporary slot; its snapshot has exactly the rows that it will not stream
+//!  3  compare the rows above the horizon with the topics
+//!  4  commit `Progress::recovering`, drop the old slot, and publish the missing rows through the usual engine
+//!  5  copy the temporary slot, and commit its position
+//! ```
+//!
+//! Invariant: the anchor does not move before step 5, and no slot matches the progress between steps 4 and 5. So after a
+//! crash everything starts again, and the comparison finds what was published meanwhile.
+//!
+//! A polled outbox has a polling window in place of the slot. Captured tables are [resynchronized](tables) instead.
+
+mod bound;
+mod comparison;
+mod diagnosis;
+mod error;
+mod outbox;
+mod slot;
+mod source;
+mod tables;
+mod tails;
+#[cfg(test)]
+mod tests;
+pub(super) mod unattended;
+
+use futures_util::future::BoxFuture;
+use pillion_client::Client;
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::postgres::{Control, Lsn};
+use crate::progress::anchor::{Anchor, Point, Sample};
+use crate::progress::gap::Gap;
+use crate::progress::{Progress, SourceName, claim};
+use crate::publish::{Cluster, KafkaCluster, Publisher};
+use crate::source::polling::{self, identity};
+use crate::source::replication::recovery::try_lock;
+use comparison::Comparison;
+use diagnosis::Diagnosis;
+pub use error::RecoveryError;
+use error::Result;
+use outbox::Outbox;
+use slot::NewSlot;
+
+/// The start of the cause that a recovery records in a [`Gap`]. Any other cause may have skipped rows.
+const RECOVERED: &str = "a recovery ran";
+
+/// The work of a recovery, or its result.
+#[derive(Debug, Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    /// The event that caused the gap.
+    pub cause: String,
+    /// The rows to publish.
+    pub missing_rows: u64,
+    /// The reasons for which `on.gap=recover` leaves the decision to a person.
+    pub doubts: Vec<String>,
+    /// The events that may be lost, repeated or reordered.
+    pub risks: Vec<String>,
+}
+
+/// The connections of one attempt.
+struct Attempt<'a> {
+    config: &'a ConnectorConfig,
+    control: Control,
+    cluster: KafkaCluster,
+    client: Client,
+}
+
+/// Finds out what [`recover`] would do, and changes nothing. `None` if there is no gap.
+pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
+    Box::pin(async {
+        let attempt = Attempt::connect(config).await?;
+        if config.capture.is_enabled() {
+            return tables::plan(&attempt).await;
+        }
+        let Some(diagnosis) = Diagnosis::of(&attempt).await? else {
+            return attempt.refuse_skipped_rows().await.map(|()| None);
+        };
+        let outbox = Outbox::open(&attempt, None).await?;
+        Ok(Some(Comparison::of(&attempt, &outbox, &diagnosis).await?.plan))
+    })
+}
+
+/// Fills the gap, unless it has doubts beyond the `accepted` ones. `None` if there is no gap.
+pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [String]) -> BoxFuture<'a, Result<Option<Plan>>> {
+    Box::pin(async {
+        let attempt = Attempt::connect(config).await?;
+        let outcome = attempt.lock_and_run(accepted).await;
+        attempt.client.shutdown().await;
+        outcome
+    })
+}
+
+impl<'a> Attempt<'a> {
+    async fn connect(config: &'a ConnectorConfig) -> Result<Self> {
+        if config.delivery != Delivery::ExactlyOnce {
+            let reason = "recovery needs delivery=exactly-once; follow the other steps in the connector's error";
+            return Err(RecoveryError::Refused(reason.to_owned()));
+        }
+        let cluster = KafkaCluster::new(config);
+        Ok(Self {
+            config,
+            control: Control::connect(&config.postgres).await?,
+            client: cluster.command_client().await?,
+            cluster,
+        })
+    }
+
+    /// The connector has moved past such rows, so they can no longer be published in order.
+    async fn refuse_skipped_rows(&self) -> Result<()> {
+        let name = identity::source_name(&self.control, self.config).await?.map_err(RecoveryError::Interrupted)?;
+        match self.cluster.read_stored(&self.client, &name).await?.and_then(|it| Gap::of(&it.headers)) {
+            Some(Gap { id, causes, skipped_ms, .. })
+                if !skipped_ms.is_empty() || causes.iter().any(|it| !it.starts_with(RECOVERED)) =>
+            {
+                Err(RecoveryError::Refused(format!(
+                    "the connector has already passed a gap ({}). Publish its rows late with `pillion outbox audit --repair`, and then run `pillion dismiss {id}`",
+                    causes.join("; ")
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn lock_and_run(&self, accepted: &[String]) -> Result<Option<Plan>> {
+        if self.config.capture.is_enabled() {
+            return Box::pin(tables::recover(self)).await;
+        }
+        let run = Box::pin(self.run(accepted));
+        if self.is_polled() {
+            return polling::recovery::while_locked(self.config, run).await?;
+        }
+        if !try_lock(&self.control, self.config).await? {
+            return Err(RecoveryError::Interrupted("another process is recovering the outbox".to_owned()));
+        }
+        run.await
+    }
+
+    async fn run(&self, accepted: &[String]) -> Result<Option<Plan>> {
+        let (config, status) = (self.config, &self.config.status);
+        let Some(diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
+        if diagnosis.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
+            return Err(RecoveryError::Doubtful { cause: diagnosis.cause, doubts: diagnosis.doubts });
+        }
+        let (cause, from_transaction) = (&diagnosis.cause, diagnosis.bound.xid);
+        tracing::warn!(cause, from_transaction, "recovering from the outbox table");
+        status.anchor().begin_session(config.postgres.location());
+        let name = self.name(&diagnosis.server.system_id);
+        let mut stored = diagnosis.stored.as_ref().map(|it| &it.progress);
+        match stored.filter(|it| it.system_id != name.system_id) {
+            // A poller's progress has no address, so it may belong to a database that is still in use.
+            Some(_) if self.is_polled() => stored = None,
+            Some(former) => self.cluster.inherit(&self.client, &self.name(&former.system_id), &name).await?,
+            None => {}
+        }
+        let publisher = self.cluster.connect(&name).await?;
+        if publisher.progress() != stored {
+            return Err(RecoveryError::Interrupted("the progress has changed meanwhile".to_owned()));
+        }
+        let comparison = if self.is_polled() {
+            let window = polling::recovery::NewWindow::open(config, &diagnosis.server, stored).await?;
+            let comparison = self.fill(publisher, &diagnosis, &window.snapshot, window.sample).await?;
+            let publisher = self.fence(&name).await?;
+            status.anchor().set(None);
+            commit(publisher, &window.progress).await?;
+            comparison
+        } else {
+            let slot = NewSlot::create(self).await?;
+            let comparison = self.fill(publisher, &diagnosis, &slot.snapshot, slot.sample).await?;
+            self.finish(slot, diagnosis, &comparison).await?;
+            comparison
+        };
+        tracing::info!(rows = comparison.plan.missing_rows, "the outbox has been recovered");
+        Ok(Some(comparison.plan))
+    }
+
+    /// Steps 3 and 4.
+    async fn fill(
+        &self,
+        publisher: impl Publisher,
+        diagnosis: &Diagnosis,
+        snapshot: &str,
+        sample: Sample,
+    ) -> Result<Comparison> {
+        let (config, status) = (self.config, &self.config.status);
+        let outbox = Outbox::open(self, Some(snapshot)).await?;
+        if outbox.find(&diagnosis.witnesses).await?.len() < diagnosis.witnesses.len() {
+            return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
+        }
+        let comparison = Comparison::of(self, &outbox, diagnosis).await?;
+        let Plan { cause, doubts, risks, missing_rows } = &comparison.plan;
+        if !doubts.is_empty() || !risks.is_empty() {
+            status
+                .gap()
+                .accept(format!("{RECOVERED} because {cause}, and {}", [&doubts[..], risks].concat().join("; ")));
+        }
+        // Pruning must not take a row that was held back for a published one.
+        let since = sample.next_xid.cast_signed();
+        if comparison.has_held_rows || !doubts.is_empty() {
+            status.mark().restart(since, 0);
+        }
+        if diagnosis.bound.xid.is_none()
+            || diagnosis.has_lost_commits
+            || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id)
+        {
+            status.mark().rebase(since);
+        }
+        status.anchor().set(Some(diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.bound.as_anchor())));
+        commit(publisher, &Progress::recovering(&diagnosis.server)).await?;
+        if !self.is_polled() {
+            slot::remove(self).await?;
+        }
+        if *missing_rows > 0 {
+            let config =
+                ConnectorConfig { adopt_slot: false, accept_timeline: false, slot_start_lsn: None, ..config.clone() };
+            let done = CancellationToken::new();
+            let rows = source::MissingRows {
+                outbox: &outbox,
+                missing: &comparison.missing,
+                server: &diagnosis.server,
+                sample,
+                done: &done,
+            };
+            Box::pin(super::run::run(config, rows, &self.cluster, done.clone())).await?;
+        }
+        Ok(comparison)
+    }
+
+    /// Takes the transactional id for the last commit.
+    async fn fence(&self, name: &SourceName) -> Result<<KafkaCluster as Cluster>::Publisher> {
+        let publisher = self.cluster.connect(name).await?;
+        // The lock is still held after the fence, so nobody else has recovered meanwhile.
+        self.control.client().batch_execute("COMMIT").await?;
+        Ok(publisher)
+    }
+
+    /// Step 5.
+    async fn finish(&self, mut slot: NewSlot, diagnosis: Diagnosis, comparison: &Comparison) -> Result<()> {
+        let (config, publisher) = (self.config, self.fence(&self.name(&diagnosis.server.system_id)).await?);
+        slot.keep(self).await?;
+        let end = Progress::up_to(&diagnosis.server, Lsn::new(slot.sample.lsn));
+        let progress = Progress { commit_lsn: Lsn::new(slot.sample.lsn - 1), ordinal: 1, ..end };
+        let Anchor { current, has_messages, recoveries, .. } = diagnosis.anchor.unwrap_or_default();
+        // If the service deletes its rows, the missing witnesses must show that at the next gap too.
+        let has_no_rows = diagnosis.witnesses.is_empty() && comparison.last_rows.is_empty();
+        let witnesses =
+            if has_no_rows && !diagnosis.doubts.is_empty() { current.witnesses } else { diagnosis.witnesses };
+        let earlier = Point { horizon: slot.sample.horizon(&progress), witnesses };
+        let (address, since_ms) = (config.postgres.location(), diagnosis.bound.since_ms);
+        let anchor = config.status.anchor();
+        anchor.set(Some(Anchor {
+            address,
+            since_ms,
+            current: earlier.clone(),
+            earlier,
+            has_messages,
+            ..Anchor::default()
+        }));
+        for (table, last) in &comparison.last_rows {
+            anchor.add_row(table, last.id.as_bytes(), last.xid, last.time_ms);
+        }
+        anchor.set_recoveries(recoveries + 1);
+        commit(publisher, &progress).await?;
+        claim::store(&self.control, &config.slot, slot.sample.time_ms).await;
+        Ok(())
+    }
+
+    fn is_polled(&self) -> bool {
+        self.config.source_options.mode == SourceMode::Polling
+    }
+
+    fn name(&self, system_id: &str) -> SourceName {
+        SourceName { system_id: system_id.to_owned(), slot: self.config.slot.clone() }
+    }
+}
+
+async fn commit(mut publisher: impl Publisher, progress: &Progress) -> Result<()> {
+    publisher.commit(progress).await?.await?;
+    publisher.close().await;
+    Ok(())
+}

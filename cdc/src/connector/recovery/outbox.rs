@@ -1,0 +1,280 @@
+//! The outbox tables in one snapshot, and a cursor over the rows that may be unpublished, in the order of their writing.
+
+use std::collections::BTreeMap;
+
+use super::Attempt;
+use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS, Witnesses};
+use super::error::{RecoveryError, Result};
+use crate::config::ConnectorConfig;
+use crate::postgres::pgoutput::Cell;
+use crate::postgres::quoting::{array, identifier, literal};
+use crate::postgres::{Client, ControlError};
+use crate::progress::anchor::Witness;
+use crate::source::stored::{self, Rows, Table, TableReader, TransactionIds, limit_row};
+
+const FETCH_ROWS: u32 = 4096;
+
+/// The columns that say when a row was inserted, best first. A time without a zone could be off by hours.
+const TIME_COLUMN: &str = "select attname::text, coalesce(value = 'clock_timestamp()', false), value is not null
+    from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum), pg_get_expr(adbin, adrelid) value
+    where attrelid = $1::oid and not attisdropped and atttypid = 'timestamptz'::regtype
+      and (attname = 'created_at' or attname <> $2 and value in ('clock_timestamp()', 'now()', 'CURRENT_TIMESTAMP'))
+    order by 2 desc, attname <> 'created_at', attnum limit 1";
+/// A sequence whose values are cached, or handed out in blocks, is not in the order of insertion.
+const SEQUENCE_COLUMN: &str = "select attname::text from pg_attribute, pg_sequence
+    where attrelid = $1::oid and attnum > 0 and seqcache = 1 and seqincrement = 1
+      and seqrelid = case when attrelid = $1::oid and not attisdropped
+          then pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass end
+    order by attnum limit 1";
+
+/// The tables, which are locked until the transaction ends.
+pub(super) struct Outbox<'a> {
+    pub(super) client: &'a Client,
+    config: &'a ConnectorConfig,
+    pub(super) tables: Vec<Table>,
+    /// For each table.
+    times: Vec<Option<TimeColumn>>,
+    /// The column that orders a single table whose time does not.
+    sequence: Option<String>,
+    pub(super) next_xid: u64,
+    /// A time by which every row in the snapshot was committed.
+    pub(super) now_ms: i64,
+}
+
+struct TimeColumn {
+    name: String,
+    is_exact: bool,
+    has_default: bool,
+}
+
+/// A row that may be unpublished.
+pub(super) struct Candidate {
+    /// An index into [`Outbox::tables`].
+    pub(super) table: usize,
+    pub(super) time_ms: Option<i64>,
+    pub(super) xid: u32,
+    pub(super) cells: Vec<Cell>,
+}
+
+/// One pass over the candidates. Every pass returns the same rows in the same order.
+pub(super) struct Candidates<'a> {
+    outbox: &'a Outbox<'a>,
+    rows: Rows,
+    /// The next fetch, which the server prepares meanwhile. Its rows wait in the socket.
+    ahead: Option<Rows>,
+    fetched: u32,
+}
+
+impl<'a> Outbox<'a> {
+    /// Begins a transaction, in an exported snapshot if one is given.
+    pub(super) async fn open(Attempt { config, control, .. }: &'a Attempt<'a>, snapshot: Option<&str>) -> Result<Self> {
+        let client = control.client();
+        client.batch_execute(&stored::begin(snapshot)).await?;
+        let tables = TableReader::new(&config.tables, &config.publication).open(client).await?;
+        let (mut times, mut sequence) = (Vec::new(), None);
+        let business_time = config.router.event_timestamp.as_deref().unwrap_or_default();
+        for oid in tables.iter().map(|table| table.relation.id.to_string()) {
+            let time = match client.query_opt(TIME_COLUMN, &[&oid, &business_time]).await? {
+                Some(row) => Some(TimeColumn {
+                    name: identifier(row.try_get(0)?),
+                    is_exact: row.try_get(1)?,
+                    has_default: row.try_get(2)?,
+                }),
+                None => None,
+            };
+            if tables.len() == 1
+                && !time.as_ref().is_some_and(|it| it.is_exact)
+                && let Some(row) = client.query_opt(SEQUENCE_COLUMN, &[&oid]).await?
+            {
+                sequence = Some(identifier(row.try_get(0)?));
+            }
+            times.push(time);
+        }
+        let now = "select x::text::int8 + age(x::xid), ceil(1000 * extract(epoch from clock_timestamp()))::int8
+            from pg_snapshot_xmax(pg_current_snapshot()) x";
+        let now = client.query_one(now, &[]).await?;
+        let (next_xid, now_ms) = (now.try_get::<_, i64>(0)?.unsigned_abs(), now.try_get(1)?);
+        Ok(Self { client, config, tables, times, sequence, next_xid, now_ms })
+    }
+
+    pub(super) fn has_times(&self) -> bool {
+        self.times.iter().all(Option::is_some)
+    }
+
+    /// Whether the server fills in the times. An application may store any time.
+    pub(super) fn has_default_times(&self) -> bool {
+        self.times.iter().all(|time| time.as_ref().is_some_and(|it| it.has_default))
+    }
+
+    /// Whether each row has the time of its insert, and not of its transaction's start or of another clock.
+    pub(super) fn has_exact_times(&self) -> bool {
+        self.times.iter().all(|time| time.as_ref().is_some_and(|it| it.is_exact))
+    }
+
+    pub(super) fn has_exact_order(&self) -> bool {
+        self.sequence.is_some() || self.has_exact_times()
+    }
+
+    /// Whether a table without times is known to have been updated, which makes its rows look new.
+    pub(super) async fn has_untimed_updates(&self) -> Result<bool> {
+        let untimed = self.tables.iter().zip(&self.times).filter(|(_, time)| time.is_none());
+        let oids = array(untimed.flat_map(|(table, _)| table.catalog.leaves()).map(|it| it.oid));
+        let query = "select from unnest($1::oid[]) oid where pg_stat_get_tuples_updated(oid) > 0 limit 1";
+        Ok(self.client.query_opt(query, &[&oids]).await?.is_some())
+    }
+
+    /// Whether every table has a row of an earlier transaction.
+    pub(super) async fn has_rows_before(&self, xid: u64) -> Result<bool> {
+        let is_earlier = TransactionIds::Xmin { next: self.next_xid }.below(xid);
+        let exists =
+            self.tables.iter().map(|it| format!(" and exists (select from {} where {is_earlier})", it.quoted()));
+        Ok(self.client.query_one(&format!("select true{}", exists.collect::<String>()), &[]).await?.try_get(0)?)
+    }
+
+    /// The table of a witness, which may have been named after a partition.
+    pub(super) fn table_of(&self, name: &str) -> Option<usize> {
+        self.tables.iter().position(|table| table.catalog.members.iter().any(|it| it.name.to_string() == name))
+    }
+
+    /// The witnesses that are still there, with their current transaction ids.
+    pub(super) async fn find(&self, witnesses: &Witnesses) -> Result<Witnesses> {
+        let mut found = BTreeMap::new();
+        for (name, witness) in witnesses {
+            let Some(index) = self.table_of(name) else { continue };
+            // After a restore, a later row may have the same id.
+            let is_later = format!("{} > {}", self.time(index), timestamp(witness.time_ms + CLOCK_MARGIN_MS));
+            let (table, id) = (self.tables[index].quoted(), identifier(&self.config.router.event_id));
+            let query = format!(
+                "select xmin::text::int8 from {table} where {id} = {} and ({is_later}) is not true limit 1",
+                literal(&witness.id)
+            );
+            if let Some(row) = self.client.query_opt(&query, &[]).await? {
+                found.insert(name.clone(), Witness { xid: row.try_get::<_, i64>(0)? as u32, ..witness.clone() });
+            }
+        }
+        Ok(found)
+    }
+
+    /// The time of the newest row before `time_ms`.
+    pub(super) async fn last_time_before(&self, time_ms: i64) -> Result<Option<i64>> {
+        let of_table = |(index, table): (usize, &Table)| {
+            format!("(select max({0}) from {1} where {0} < {2})", self.time(index), table.quoted(), timestamp(time_ms))
+        };
+        let times = Vec::from_iter(self.tables.iter().enumerate().map(of_table)).join(", ");
+        Ok(self
+            .client
+            .query_one(&format!("select {}", milliseconds(&format!("greatest({times})"))), &[])
+            .await?
+            .try_get(0)?)
+    }
+
+    /// The ids that no table has.
+    pub(super) async fn lacking(&self, ids: Vec<String>) -> Result<Vec<String>> {
+        let id = identifier(&self.config.router.event_id);
+        let except = self.tables.iter().map(|table| format!(" except select {id}::text from {}", table.quoted()));
+        let query = format!("select json_array_elements_text($1::json){} order by 1", except.collect::<String>());
+        let rows = self.client.query(&query, &[&serde_json::Value::from(ids).to_string()]).await?;
+        rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
+    }
+
+    /// Selects the candidates. The server scans each table once, and keeps the sorted result for every pass.
+    pub(super) async fn select(&self, bound: &Bound) -> Result<()> {
+        let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 3;
+        let ids = TransactionIds::Xmin { next: self.next_xid };
+        let of_table = |(index, table): (usize, &Table)| {
+            let time = self.time(index);
+            let condition = match (bound.xid, &self.times[index]) {
+                // A server that went back in time gives out the same transaction ids again.
+                (Some(xid), Some(TimeColumn { has_default: true, .. })) => {
+                    format!(
+                        "{} OR {time} BETWEEN {} AND clock_timestamp()",
+                        ids.at_least(xid),
+                        timestamp(bound.time_ms + 1)
+                    )
+                }
+                (Some(xid), _) => ids.at_least(xid),
+                (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
+            };
+            let leading = [&*index.to_string(), &milliseconds(&time), "xmin"];
+            // A union needs equal types, but converting to text before the sort is slow.
+            let values = if self.tables.len() == 1 { table.columns(&leading) } else { texts(table, &leading, width) };
+            format!(
+                "SELECT {values}, {} AS place, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
+                self.sequence.as_ref().unwrap_or(&time),
+                ids.value(),
+                table.quoted(),
+                table.filter,
+            )
+        };
+        let rows = Vec::from_iter(self.tables.iter().enumerate().map(of_table)).join(" UNION ALL ");
+        let columns = Vec::from_iter((0..width).map(|index| format!("c{index}"))).join(", ");
+        let order = "place NULLS FIRST, writer, command, leaf, tuple";
+        let query = format!("SELECT {columns} FROM ({rows}) candidates ({columns}) ORDER BY {order}");
+        Ok(self
+            .client
+            .batch_execute(&format!(
+                "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off; DECLARE candidates SCROLL CURSOR FOR {query}"
+            ))
+            .await?)
+    }
+
+    pub(super) async fn candidates(&self) -> Result<Candidates<'_>> {
+        self.client.batch_execute("MOVE ABSOLUTE 0 IN candidates").await?;
+        Ok(Candidates { outbox: self, rows: self.fetch().await?, ahead: Some(self.fetch().await?), fetched: 0 })
+    }
+
+    /// One candidate, by its number from 0.
+    pub(super) async fn candidate(&self, number: u32) -> Result<Option<Candidate>> {
+        let rows = self.tables[0].rows(self.client, &format!("FETCH ABSOLUTE {} FROM candidates", number + 1)).await?;
+        Candidates { outbox: self, rows, ahead: None, fetched: 0 }.next().await
+    }
+
+    async fn fetch(&self) -> std::result::Result<Rows, ControlError> {
+        self.tables[0].rows(self.client, &format!("FETCH {FETCH_ROWS} FROM candidates")).await
+    }
+
+    fn time(&self, table: usize) -> String {
+        self.times[table].as_ref().map_or("NULL::timestamptz".to_owned(), |it| it.name.clone())
+    }
+}
+
+impl Candidates<'_> {
+    pub(super) async fn next(&mut self) -> Result<Option<Candidate>> {
+        if self.fetched == FETCH_ROWS
+            && let Some(ahead) = self.ahead.take()
+        {
+            self.rows.next().await?;
+            (self.rows, self.ahead, self.fetched) = (ahead, Some(self.outbox.fetch().await?), 0);
+        }
+        let Some(mut cells) = self.rows.next().await? else { return Ok(None) };
+        self.fetched += 1;
+        let number = |index: usize| match cells.get(index)? {
+            Cell::Text(text) => str::from_utf8(text).ok()?.parse::<i64>().ok(),
+            _ => None,
+        };
+        let table =
+            number(0).and_then(|index| usize::try_from(index).ok()).filter(|index| *index < self.outbox.tables.len());
+        let (Some(table), time_ms, Some(xid)) = (table, number(1), number(2)) else {
+            return Err(RecoveryError::Refused("the server returned a malformed row".to_owned()));
+        };
+        cells.drain(..3);
+        cells.truncate(self.outbox.tables[table].relation.columns.len());
+        limit_row(&mut cells, self.outbox.config.row_bytes_max);
+        Ok(Some(Candidate { table, time_ms, xid: xid as u32, cells }))
+    }
+}
+
+/// A select list of `width` values of type `text`.
+fn texts(table: &Table, leading: &[&str], width: usize) -> String {
+    let columns = table.relation.columns.iter().map(|it| table.text(&identifier(&it.name)));
+    let values = leading.iter().map(|value| table.text(value)).chain(columns);
+    Vec::from_iter(values.chain(std::iter::repeat("NULL::text".to_owned())).take(width)).join(", ")
+}
+
+fn timestamp(time_ms: i64) -> String {
+    format!("to_timestamp({time_ms} / 1000.0)")
+}
+
+fn milliseconds(time: &str) -> String {
+    format!("CASE WHEN isfinite({time}) THEN floor(1000 * extract(epoch FROM {time}))::int8 END")
+}

@@ -1,0 +1,77 @@
+//! Recovers a table connector: it gets a slot, and runs until it has recorded that its tables need resynchronizing.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::error::{RecoveryError, Result};
+use super::slot::{self, Cause, NewSlot};
+use super::{Attempt, Plan};
+use crate::config::ConnectorConfig;
+use crate::connector::{run, start};
+use crate::postgres::server;
+use crate::preflight::captured;
+use crate::publish::predecessor;
+use crate::source::replication::{PostgresSource, slot_position};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+const REPLACED: &str = "if this database is a clone or is unrelated, the resynchronization deletes the other database's rows from the topics. Renamed columns are not followed to another server, so the settings must name each excluded or masked column as it is called now";
+
+pub(super) async fn plan(attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>) -> Result<Option<Plan>> {
+    let mut server = server::connect(control.url(), &config.slot).await?.0;
+    server.slot = slot_position(control, config).await?;
+    let name = attempt.name(&server.system_id);
+    let stored = cluster.read_stored(client, &name).await?;
+    start::same_capture(config, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
+    let former = predecessor::find(client, config, &name).await?;
+    server.flush_lsn = server.flush_lsn.max(control.server_lsn().await?);
+    let (cause, doubts) = match former {
+        Some(was) if stored.is_none() => {
+            (Some(Cause::Replaced { was, is: server.system_id.clone() }), vec![REPLACED.to_owned()])
+        }
+        _ => (Cause::of(attempt, &server, stored.as_ref(), has_slot(attempt).await?, &[]).await?, Vec::new()),
+    };
+    let risk = "the changes in the gap are lost. A resynchronization publishes the current rows, and deletes the others from the topics. If the status reports a table as stale instead, run `pillion cdc resync`";
+    Ok(cause.map(|it| Plan { cause: it.to_string(), missing_rows: 0, doubts, risks: vec![risk.to_owned()] }))
+}
+
+pub(super) async fn recover(
+    attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>,
+) -> Result<Option<Plan>> {
+    let Some(plan) = plan(attempt).await? else { return Ok(None) };
+    if !has_slot(attempt).await? {
+        let mut new = NewSlot::create(attempt).await?;
+        slot::remove(attempt).await?;
+        new.keep(attempt).await?;
+    }
+    let name = attempt.name(&server::connect(control.url(), &config.slot).await?.0.system_id);
+    let before = cluster.read_stored(client, &name).await?.map(|it| it.progress.end_lsn);
+    let config = ConnectorConfig { adopt_slot: true, accept_timeline: true, ..(*config).clone() };
+    let done = CancellationToken::new();
+    let running = async {
+        let outcome = run::run(config.clone(), PostgresSource::new(&config), cluster, done.clone()).await;
+        outcome.map_err(|error| RecoveryError::Publishing(Box::new(error)))
+    };
+    let recorded = async {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let Some(progress) = cluster.read_stored(client, &name).await?.map(|it| it.progress) else { continue };
+            if Some(progress.end_lsn) != before && progress.table_state().is_some_and(|state| !state.is_empty()) {
+                done.cancel();
+                return Ok(());
+            }
+        }
+    };
+    let outcome = tokio::time::timeout(START_TIMEOUT, async { tokio::try_join!(running, recorded) }).await;
+    outcome
+        .map_err(|_| RecoveryError::Interrupted("the connector did not start; run `pillion doctor`".to_owned()))??;
+    Ok(Some(plan))
+}
+
+async fn has_slot(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
+    match captured::slot(control.client(), &config.slot).await? {
+        Some((failure, _)) if !failure.is_lost_slot() => Err(RecoveryError::refused(failure)),
+        failure => Ok(failure.is_none()),
+    }
+}

@@ -1,0 +1,74 @@
+//! `on.gap=recover`: streams, and recovers whenever a gap stops that.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::{RecoveryError, recover};
+use crate::backoff::Backoff;
+use crate::config::ConnectorConfig;
+use crate::connector::error::ConnectorError;
+use crate::connector::start::choices;
+use crate::preflight::CheckFailure;
+use crate::progress::Choices;
+use crate::publish::Cluster;
+use crate::source::snapshot::SnapshotSource;
+use crate::status::State;
+
+const DELAY_MIN: Duration = Duration::from_millis(200);
+const DELAY_MAX: Duration = Duration::from_secs(10);
+
+pub(in crate::connector) async fn run(
+    mut config: ConnectorConfig,
+    cluster: &impl Cluster,
+    cancelled: CancellationToken,
+) -> Result<(), ConnectorError> {
+    let (status, mut backoff, mut had_no_gap) = (config.status.clone(), Backoff::default(), false);
+    // A flag that was left in the settings must not skip rows that can be recovered, so it only overrides a refusal.
+    let (mut flags, first_stage) = (choices(&config), status.start_stage());
+    (config.adopt_slot, config.accept_timeline) = (false, false);
+    loop {
+        let streaming =
+            crate::connector::run::run(config.clone(), SnapshotSource::new(&config), cluster, cancelled.clone());
+        let Err(mut error) = streaming.await else { return Ok(()) };
+        (config.adopt_slot, config.accept_timeline) = (false, false);
+        config.auto_init &= status.snapshot().sessions == 0;
+        let mut is_resolved = false;
+        if is_gap(&error) {
+            status.set_state(State::WaitingForPostgres);
+            status.set_error("it is recovering from the outbox table");
+            let Some(outcome) = cancelled.run_until_cancelled(recover(&config, &[])).await else { return Ok(()) };
+            match outcome {
+                Ok(Some(_)) => (is_resolved, had_no_gap, backoff) = (true, false, Backoff::default()),
+                // Another process may have been quicker.
+                Ok(None) => (is_resolved, had_no_gap) = (!had_no_gap, true),
+                Err(RecoveryError::Interrupted(reason)) => {
+                    if backoff.should_log(&reason) {
+                        tracing::warn!(reason, "the recovery will be started again");
+                    }
+                    status.set_error(&reason);
+                    is_resolved = true;
+                }
+                Err(RecoveryError::Publishing(cause)) => error = *cause,
+                Err(refusal) => error = ConnectorError::other(refusal),
+            }
+        }
+        if is_resolved {
+            cancelled.run_until_cancelled(tokio::time::sleep(backoff.next_delay(DELAY_MIN, DELAY_MAX))).await;
+        } else if flags != Choices::default() && status.start_stage() == first_stage {
+            Choices { adopt_slot: config.adopt_slot, accept_timeline: config.accept_timeline } =
+                std::mem::take(&mut flags);
+        } else {
+            status.set_error(&pillion_trace_context::causes::text(&error));
+            status.set_state(State::Stopped);
+            return Err(error);
+        }
+    }
+}
+
+fn is_gap(error: &ConnectorError) -> bool {
+    match error {
+        ConnectorError::Checks(failures) => failures.iter().all(CheckFailure::is_lost_slot),
+        error => matches!(error, ConnectorError::Start(_)),
+    }
+}

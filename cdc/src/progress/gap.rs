@@ -1,0 +1,157 @@
+//! The record of a start at which a flag let the connector skip or repeat events.
+//!
+//! It is a header of each progress record until it is dismissed. So it is committed together with the position that
+//! passes the gap, and it follows the connector to another process or member.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use parking_lot::Mutex;
+use pillion_client::Header;
+use serde::{Deserialize, Serialize};
+
+const HEADER: &str = "accepted-gap";
+const CAUSES_MAX: usize = 4;
+
+/// The gaps that were accepted since the last dismissal.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// Changes with each further gap, so that nobody dismisses one unseen.
+    pub id: String,
+    /// The time of the first, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The causes of the first and of the latest ones.
+    pub causes: Vec<String>,
+    /// The periods whose rows were skipped, as far as they are known.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_ms: Vec<Range<i64>>,
+}
+
+impl Gap {
+    /// The gap of a progress record.
+    pub(crate) fn of(headers: &[Header]) -> Option<Gap> {
+        let shared = SharedGap::default();
+        shared.resume(headers);
+        shared.get()
+    }
+}
+
+/// The gap of a running connector. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharedGap(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    gap: Option<Gap>,
+    needs_commit: bool,
+    /// Whether it is [stored in the database](super::recreated_slot) instead.
+    is_in_database: bool,
+}
+
+impl SharedGap {
+    pub(crate) fn get(&self) -> Option<Gap> {
+        self.0.lock().gap.clone()
+    }
+
+    /// Adds a gap, unless it is the last one again because its session ended before a commit.
+    pub(crate) fn accept(&self, cause: String) {
+        self.accept_since(cause, None);
+    }
+
+    /// As [`accept`](Self::accept), for a gap that skips the rows written from `since_ms` until now.
+    pub(crate) fn accept_since(&self, cause: String, since_ms: Option<i64>) {
+        let time_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let mut state = self.0.lock();
+        let gap =
+            state.gap.get_or_insert(Gap { id: String::new(), time_ms, causes: Vec::new(), skipped_ms: Vec::new() });
+        if gap.causes.last() == Some(&cause) {
+            return;
+        }
+        if gap.causes.len() >= CAUSES_MAX {
+            gap.causes.remove(1);
+        }
+        gap.id = format!("gap-{:08x}", rand::random::<u32>());
+        gap.causes.push(cause);
+        gap.skipped_ms.truncate(CAUSES_MAX - 1);
+        gap.skipped_ms.extend(since_ms.map(|since_ms| since_ms..time_ms));
+    }
+
+    /// Takes the gap that the database has, unless this process knows one.
+    pub(crate) fn resume_from_database(&self, stored: Option<Gap>) {
+        let mut state = self.0.lock();
+        (state.gap, state.is_in_database) = (state.gap.take().or(stored), true);
+    }
+
+    pub(crate) fn is_in_database(&self) -> bool {
+        self.0.lock().is_in_database
+    }
+
+    /// Removes the gap if it has this id, and asks for a commit.
+    pub(crate) fn dismiss(&self, id: &str) -> Option<Gap> {
+        let mut state = self.0.lock();
+        let gap = state.gap.take_if(|gap| gap.id == id)?;
+        state.needs_commit = !state.is_in_database;
+        Some(gap)
+    }
+
+    /// Undoes a dismissal that was not committed in time.
+    pub(crate) fn restore(&self, gap: Gap) {
+        let mut state = self.0.lock();
+        state.gap.get_or_insert(gap);
+        state.needs_commit = true;
+    }
+
+    /// Has even an idle connector store the gap.
+    pub(crate) fn request_commit(&self) {
+        self.0.lock().needs_commit = true;
+    }
+
+    /// Whether a change waits for the next progress record.
+    pub(crate) fn needs_commit(&self) -> bool {
+        self.0.lock().needs_commit
+    }
+
+    /// Takes the gap of a progress record.
+    pub(crate) fn resume(&self, headers: &[Header]) {
+        let value = headers.iter().find(|header| &*header.key == HEADER).and_then(|header| header.value.as_deref());
+        let read = value.map(serde_json::from_slice).transpose();
+        let is_unreadable = read.is_err();
+        *self.0.lock() = State { gap: read.unwrap_or_default(), ..State::default() };
+        if is_unreadable {
+            self.accept("the record of an earlier gap cannot be read".to_owned());
+        }
+    }
+
+    /// The header for the next progress record.
+    pub(crate) fn header(&self) -> Option<Header> {
+        let mut state = self.0.lock();
+        state.needs_commit = false;
+        Some(Header { key: HEADER.into(), value: Some(serde_json::to_vec(state.gap.as_ref()?).ok()?.into()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_is_carried_by_the_progress_until_its_latest_id_is_dismissed() {
+        let (first, second) = (SharedGap::default(), SharedGap::default());
+        first.accept("0".to_owned());
+        second.resume(&Vec::from_iter(first.header()));
+        second.accept("0".to_owned());
+        assert_eq!(second.get(), first.get());
+        (1..9).for_each(|cause| second.accept(cause.to_string()));
+        assert_eq!(second.dismiss(&first.get().unwrap().id), None);
+        assert_eq!(second.dismiss(&second.get().unwrap().id).unwrap().causes, ["0", "6", "7", "8"]);
+        assert!(second.needs_commit() && second.header().is_none() && !second.needs_commit());
+    }
+
+    #[test]
+    fn an_unreadable_header_is_still_a_gap() {
+        let gap = SharedGap::default();
+        gap.resume(&[Header { key: HEADER.into(), value: Some("[".into()) }]);
+        assert!(gap.get().is_some());
+    }
+}

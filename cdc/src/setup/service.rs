@@ -1,0 +1,92 @@
+//! Setup that leaves a step to others: the table to the service's migrations, and a snapshot's slot to the connector.
+
+use super::{Setup, apply_to, run_each, slot, statements};
+use crate::catalog::Catalog;
+use crate::config::{Autocreate, ConnectorConfig, SnapshotMode};
+use crate::postgres::quoting::array;
+use crate::postgres::{Control, ControlError};
+use crate::preflight::{self, Check, CheckFailure, columns};
+
+/// The state of a database after [`apply_outbox`].
+#[derive(Debug)]
+pub struct Readiness {
+    /// The reasons why a start would fail.
+    pub failures: Vec<CheckFailure>,
+    /// Whether the slot was not set up for this connector, so that a start depends on the progress in the cluster.
+    pub needs_progress: bool,
+}
+
+/// The statements of [`apply_outbox`].
+pub fn outbox_statements(config: &ConnectorConfig, setup: &Setup) -> Vec<String> {
+    match config.source_options.snapshot {
+        SnapshotMode::Never => super::init_statements(&config.source(), setup),
+        SnapshotMode::Initial => super::statements_before_slot(&config.source(), setup, &[]),
+    }
+}
+
+/// As [`apply`](super::apply), but without the slot if the connector creates that together with its snapshot.
+///
+/// # Errors
+/// As `apply`.
+pub async fn apply_outbox(config: &ConnectorConfig, setup: &Setup) -> Result<(), ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let with_slot = config.source_options.snapshot == SnapshotMode::Never
+        || preflight::slot_state(&control, &config.slot).await?.is_some();
+    apply_to(&control, &config.source(), setup, catalog, with_slot && !setup.is_polled).await
+}
+
+/// Runs the database's checks of a connector that replicates.
+///
+/// # Errors
+/// [`ControlError`] when the database cannot be queried.
+pub async fn readiness(config: &ConnectorConfig) -> Result<Readiness, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let takes_snapshot = config.source_options.snapshot == SnapshotMode::Initial;
+    let mut failures = preflight::server(&control).await?;
+    failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
+    failures
+        .retain(|it| it.check() != Check::Columns && !(takes_snapshot && matches!(it, CheckFailure::NoSlot { .. })));
+    failures.extend(columns::at_start(control.client(), &catalog, config).await?);
+    let needs_progress = preflight::slot_state(&control, &config.slot).await?.is_some()
+        && (takes_snapshot || preflight::slot_made_at(&control, &config.source()).await?.is_none());
+    Ok(Readiness { failures, needs_progress })
+}
+
+/// Creates the publication and adds the outbox to it, as far as `publication.autocreate.mode` allows. Returns whether a
+/// table that it added had been written to.
+pub(crate) async fn publish(
+    control: &Control,
+    config: &ConnectorConfig,
+    catalog: &Catalog,
+    has_slot: bool,
+) -> Result<bool, ControlError> {
+    let (mode, name) = (config.autocreate().unwrap_or(Autocreate::Disabled), &config.publication);
+    let mut sql = Vec::new();
+    match &catalog.publication {
+        _ if mode == Autocreate::Disabled => return Ok(false),
+        // A slot cannot decode the changes that precede its publication.
+        None if has_slot => return Ok(false),
+        None if mode == Autocreate::AllTables => sql.push(statements::create_publication_for_all(name)),
+        None => sql.push(statements::create_publication(name)),
+        Some(_) if mode == Autocreate::Filtered => {}
+        // Debezium does not extend another program's publication either.
+        Some(other) if other.publishes_updates || other.publishes_deletes => return Ok(false),
+        Some(_) => {}
+    }
+    let mut added = Vec::new();
+    for table in &catalog.tables {
+        if mode != Autocreate::NoTables && table.members.iter().all(|member| member.published.is_none()) {
+            sql.push(statements::add_to_publication(name, table.name()));
+            added.extend(table.members.iter().map(|member| member.oid));
+        }
+    }
+    run_each(control, sql).await?;
+    let query = "select from unnest($1::oid[]) t where pg_relation_size(t) > 0 limit 1";
+    Ok(control.client().query_opt(query, &[&array(added)]).await?.is_some())
+}
+
+pub(crate) async fn create_slot(control: &Control, config: &ConnectorConfig) -> Result<(), ControlError> {
+    slot::create(control, &config.source()).await
+}

@@ -1,0 +1,70 @@
+//! The slot that a former primary keeps when it returns as a standby.
+//!
+//! A failover slot cannot be created on a standby, so one that is not synchronized there is such a leftover.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::LOG_TARGET;
+use crate::config::ConnectorConfig;
+use crate::postgres::{Control, ControlError, PostgresUrl, Target};
+use crate::preflight;
+use crate::source::{ReplicationError, of_control};
+use crate::status::State;
+
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Fails if this standby's slot is a leftover. Reading it would let the primary's slot retain WAL without limit.
+pub(super) async fn refuse(
+    standby: &Control,
+    config: &ConnectorConfig,
+    was_on_primary: bool,
+) -> Result<(), ReplicationError> {
+    if matches!(config.postgres.target(), Target::Standby | Target::PreferStandby | Target::ReadOnly) {
+        return Ok(());
+    }
+    let slot = preflight::slot_state(standby, &config.slot).await.map_err(of_control)?;
+    if slot.is_some_and(|slot| !slot.is_synced && (slot.is_failover || was_on_primary)) {
+        let reason = "the server is now a standby. Point postgres.url at the primary, or add target_session_attrs=prefer-standby to read this standby's slot";
+        return Err(ReplicationError::Lost(reason.into()));
+    }
+    Ok(())
+}
+
+/// Drops the leftovers on the URL's other hosts, where they block the synchronization that the next failover needs.
+pub(super) async fn drop_stale_slots(config: Arc<ConnectorConfig>) {
+    let (hosts, mut interval) = (config.postgres.each_host(), INTERVAL_MIN);
+    if hosts.len() == 1 {
+        return;
+    }
+    loop {
+        tokio::time::sleep(interval).await;
+        interval = INTERVAL_MAX.min(interval + INTERVAL_MIN);
+        for host in &hosts {
+            if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, drop_stale_slot(&config, host)).await {
+                tracing::debug!(target: LOG_TARGET, %host, reason = error.safe_message(), "cannot check for a stale slot");
+            }
+        }
+    }
+}
+
+/// Drops it only while the connector streams from a later position of the same database system.
+async fn drop_stale_slot(config: &ConnectorConfig, host: &PostgresUrl) -> Result<(), ControlError> {
+    let Some(session) = config.status.stream().session() else { return Ok(()) };
+    let is_own = (session.url.host(), session.url.port()) == (host.host(), host.port());
+    if is_own || session.server.timeline == 1 || config.status.attempt_state() != State::Streaming {
+        return Ok(());
+    }
+    let statement = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots s
+        where pg_is_in_recovery() and slot_name = $1 and database = current_database() and not active
+          and to_jsonb(s)->>'failover' = 'true' and to_jsonb(s)->>'synced' = 'false' and confirmed_flush_lsn <= $2::pg_lsn
+          and (select system_identifier::text from pg_control_system()) = $3";
+    let confirmed = config.status.snapshot().confirmed_lsn.to_string();
+    let control = Control::connect(&host.clone().in_any_role()).await?;
+    if !control.client().query(statement, &[&config.slot, &confirmed, &session.server.system_id]).await?.is_empty() {
+        tracing::info!(target: LOG_TARGET, %host, slot = config.slot, "dropped the stale slot of a former primary");
+    }
+    Ok(())
+}

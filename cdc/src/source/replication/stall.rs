@@ -1,0 +1,46 @@
+//! The queries that show whether a slot's stream has stalled, and why.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::config::ConnectorConfig;
+use crate::postgres::{Control, ControlError};
+use crate::preflight;
+use crate::status::{Obstacle, Status};
+
+const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A role sees the wait events of its own sessions without any grant.
+const WALSENDER: &str = r#"
+    select state is not null and coalesce(wait_event_type, 'IO') = 'IO', coalesce(wait_event_type = 'Lock', false),
+        (select string_agg(name, ', ')
+         from regexp_split_to_table(translate(current_setting('synchronized_standby_slots', true), ' "', ''), ',') name
+         left join pg_replication_slots s on s.slot_name = lower(name)
+         where a.wait_event = 'WaitForStandbyConfirmation' and not coalesce(s.restart_lsn >= pg_current_wal_flush_lsn(), false))
+    from pg_stat_activity a where pid = $1::int"#;
+
+/// Records what the walsender is doing if the stream lags. The cause is optional, so a failure does not end the session.
+pub(super) async fn explain(control: &Control, status: &Status, walsender_pid: i32) {
+    let source = status.source();
+    if source.lagging_since_ms().is_some()
+        && let Ok(Some(row)) = control.client().query_opt(WALSENDER, &[&walsender_pid.to_string()]).await
+    {
+        let lock = row.try_get(1).unwrap_or(false).then_some(Obstacle::Lock);
+        source.explain(row.try_get(0).unwrap_or(false), row.try_get(2).ok().map(Obstacle::Standbys).or(lock));
+    } else {
+        source.explain(false, None);
+    }
+}
+
+/// Follows the progress of the client that holds the slot, which may be frozen or not be a connector at all.
+pub(super) async fn follow_holder(control: &Control, config: &ConnectorConfig) -> Result<Infallible, ControlError> {
+    loop {
+        if let Some(slot) = preflight::slot_state(control, &config.slot).await? {
+            let server = control.server_lsn().await?;
+            config.status.source().open(slot.confirmed_flush, server);
+            config.status.source().sample(server);
+            explain(control, &config.status, slot.active_pid.unwrap_or(0)).await;
+        }
+        tokio::time::sleep(STANDBY_INTERVAL).await;
+    }
+}

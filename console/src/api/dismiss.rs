@@ -1,0 +1,47 @@
+//! Removes a loss from the list of problems.
+
+use std::time::Instant;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use pillion_broker::internal::losses;
+use pillion_cdc::internal::{accepted_gap, dismiss_gap};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::error::ApiError;
+use super::{Api, Command};
+use crate::memory::Reservation;
+use crate::problems;
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Dismissal {
+    id: String,
+}
+
+/// Handles `POST /api/dismiss`.
+pub(super) async fn dismiss(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Command(Dismissal { id }): Command<Dismissal>,
+) -> Result<Json<Value>, ApiError> {
+    let watched = api.watched.clone();
+    let listed = memory.run_blocking(move || problems::list(&watched, Instant::now())).await?;
+    let loss = listed.into_iter().find(|it| it.loss_id.as_ref() == Some(&id) && problems::may_see(&api.watched, it));
+    let loss = loss.ok_or_else(|| ApiError::missing("no loss has this id; `pillion status` shows the current ones"))?;
+    let mut connectors = api.watched.connectors().into_iter();
+    if let Some(connector) = connectors.find(|it| accepted_gap(&it.status).is_some_and(|gap| gap.id == id)) {
+        if !dismiss_gap(&connector.status, &id).await {
+            let reason = "the connector stores a dismissal with its progress; try again when it publishes";
+            return Err(ApiError::new(StatusCode::CONFLICT, reason));
+        }
+    } else if let Some(directory) = api.watched.broker().as_ref().and_then(losses::directory) {
+        memory
+            .run_blocking(move || losses::dismiss(&directory, &id))
+            .await?
+            .map_err(|error| ApiError::upstream(&error))?;
+    }
+    tracing::warn!(code = loss.code, detail = loss.detail, "a loss was dismissed");
+    Ok(Json(json!(loss)))
+}

@@ -1,0 +1,112 @@
+//! The problems of the broker and of its replica set.
+
+use std::time::Duration;
+
+use pillion_broker::{DiskSnapshot, ReplicaSetStatus, Unready};
+
+use super::{Problem, STALL_TIME, Subject, codes};
+use crate::health::sentence;
+use crate::history::TOTALS;
+use crate::watched::Watched;
+
+const LOADING_TIME_MAX: Duration = Duration::from_secs(120);
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) unready: Vec<Unready>,
+    pub(super) write_failure: Option<String>,
+    pub(super) disk: Option<DiskSnapshot>,
+    pub(super) offline_partitions: usize,
+    pub(super) damaged_partitions: usize,
+    pub(super) healed_ranges: u64,
+    pub(super) replica_set: Option<ReplicaSetStatus>,
+}
+
+pub(super) fn check(watched: &Watched) -> Vec<Problem> {
+    let Some(broker) = watched.broker() else {
+        let unready = Vec::from_iter(watched.has_broker().then_some(Unready::Loading("logs")));
+        return problems(&Facts { unready, ..Facts::default() });
+    };
+    let totals = broker.snapshot(TOTALS).unwrap_or_default();
+    problems(&Facts {
+        unready: broker.unready(),
+        write_failure: broker.write_failure(),
+        disk: totals.disk,
+        offline_partitions: totals.offline_partition_count,
+        damaged_partitions: broker.damaged_logs().unwrap_or(0),
+        healed_ranges: broker.healed_ranges().unwrap_or(0),
+        replica_set: broker.replica_set().map(|set| set.status()),
+    })
+}
+
+pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
+    let (broker, set) = (&Subject::only("broker"), facts.replica_set.as_ref());
+    let space = |free, min| format!("{free} bytes are free, and log.min.free.bytes is {min}");
+    // A member that copies the leader's logs holds nothing up.
+    let is_needed = set.is_none_or(|set| set.leader == Some(set.node_id));
+    let mut problems = Vec::from_iter(facts.unready.iter().map(|reason| {
+        match reason {
+            Unready::DiskFull { free_bytes, free_bytes_min } => {
+                codes::DISK_FULL.of(broker, space(*free_bytes, *free_bytes_min))
+            }
+            reason => codes::BROKER_UNAVAILABLE
+                .of(broker, sentence(reason).full())
+                .critical_if(is_needed)
+                .after(LOADING_TIME_MAX, 0),
+        }
+    }));
+    if let Some(disk) = &facts.disk
+        && (disk.free_bytes_min..disk.free_bytes_min.saturating_mul(2)).contains(&disk.free_bytes)
+    {
+        problems.push(codes::DISK_LOW.of(broker, space(disk.free_bytes, disk.free_bytes_min)));
+    }
+    if let Some(error) = facts.write_failure.as_ref().or(set.and_then(|set| set.log_failure.as_ref())) {
+        problems.push(codes::STORAGE_FAILED.of(broker, error));
+    }
+    if facts.offline_partitions > 0 {
+        problems.push(
+            codes::STORAGE_FAILED.of(broker, format!("{} of its partitions went offline", facts.offline_partitions)),
+        );
+    }
+    if facts.damaged_partitions > 0 {
+        let detail = format!("the log names the files of {} of them", facts.damaged_partitions);
+        let healing_time = if set.is_some() { STALL_TIME } else { Duration::ZERO };
+        problems.push(codes::PARTITIONS_DAMAGED.of(broker, detail).warning_for(healing_time, facts.healed_ranges));
+    }
+    if facts.healed_ranges > 0 {
+        problems.push(codes::DAMAGE_HEALED.of(broker, format!("{} since the process started", facts.healed_ranges)));
+    }
+    problems.extend(set.and_then(of_replica_set));
+    for member in set.iter().flat_map(|set| &set.members).filter(|member| member.has_critical_problem) {
+        let subject = Subject::named("member", &member.node_id.to_string());
+        problems.push(codes::MEMBER_CRITICAL.of(&subject, format!("the node at {} reports it", member.peer_address)));
+    }
+    problems
+}
+
+fn of_replica_set(set: &ReplicaSetStatus) -> Option<Problem> {
+    let subject = &Subject::named("replica set", &set.name);
+    let missing = set.members.iter().filter(|member| !member.is_in_sync || member.is_silent);
+    let missing = Vec::from_iter(missing.map(|member| member.node_id));
+    let mut causes = Vec::new();
+    if set.leader.is_none() {
+        causes.push("it has no leader".to_owned());
+    }
+    if !set.waiting_for.is_empty() {
+        causes.push(format!("it waits for members {:?}, which may have records that the others lack", set.waiting_for));
+    } else if !missing.is_empty() {
+        causes.push(format!("members {missing:?} are down or out of sync"));
+    }
+    if set.members.len() < set.min_in_sync_replicas {
+        causes.push("fewer members have joined than min.insync.replicas requires".to_owned());
+    }
+    if set.would_lose_records {
+        causes
+            .push("some cannot be copied, so repair the disk or give them up with `pillion cluster elect`".to_owned());
+    }
+    causes.extend(set.arbiter_problem.clone());
+    if set.leader.is_none() || set.commits_blocked || set.members.len() - missing.len() < set.min_in_sync_replicas {
+        return Some(codes::REPLICA_SET_UNAVAILABLE.of(subject, causes.join("; ")).warning_for(STALL_TIME, 0));
+    }
+    (!causes.is_empty()).then(|| codes::REPLICA_SET_DEGRADED.of(subject, causes.join("; ")).after(STALL_TIME, 0))
+}

@@ -1,0 +1,167 @@
+//! The kinds of problem. A code is stable once it is released, and a test compares docs/troubleshooting.md with this table.
+
+use super::problem::Severity::{self, Critical, Warning};
+
+/// The declaration of a kind of problem.
+#[derive(Debug, Clone, Copy)]
+pub struct Code {
+    /// The code in metrics and JSON.
+    pub name: &'static str,
+    /// Its highest severity. A problem may begin as a warning.
+    pub severity: Severity,
+    /// The state of the subject. Every user may see it.
+    pub summary: &'static str,
+    /// The condition, for the manual.
+    pub condition: &'static str,
+    /// The usual fix.
+    pub fix: &'static str,
+}
+
+macro_rules! codes {
+    ($($constant:ident = $name:literal, $severity:ident, $summary:literal, $condition:literal, $fix:literal;)*) => {
+        $(
+            #[doc = $condition]
+            pub const $constant: Code =
+                Code { name: $name, severity: $severity, summary: $summary, condition: $condition, fix: $fix };
+        )*
+        /// Every code.
+        pub const ALL: &[Code] = &[$($constant),*];
+    };
+}
+
+codes! {
+    BROKER_UNAVAILABLE = "broker-unavailable", Critical, "not serving",
+        "The broker has been loading for two minutes.", "Read its log.";
+    DISK_FULL = "disk-full", Critical, "the disk is full, so produce requests are rejected",
+        "Free space is below `log.min.free.bytes`.", "Free some space, or shorten retention.";
+    DISK_LOW = "disk-low", Warning, "little disk space is left",
+        "Free space is below twice that.", "Enlarge the volume, or shorten retention.";
+    STORAGE_FAILED = "storage-failed", Critical, "its storage has failed",
+        "A write failed, or a partition is offline.", "Check the disk, run `pillion log verify`, and restart.";
+    PARTITIONS_DAMAGED = "partitions-damaged", Critical, "partitions have damaged batches",
+        "Consumers cannot read a stored batch.",
+        "Start a member with an intact copy, restore a backup, or delete the records up to the damage.";
+    DAMAGE_HEALED = "damage-healed", Warning, "damaged batches were copied again from another member",
+        "Another member replaced damaged batches since this process started.", "Check the disk. Nothing was lost.";
+    RECORDS_DISCARDED = "records-discarded", Critical, "acknowledged records may be lost",
+        "The broker discarded records that it may have acknowledged.",
+        "Run `pillion outbox audit --repair`, and check other producers' records.";
+    RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
+        "Retention deleted records that an active group had not read. It is critical for a subscription, or if the group had members.",
+        "Raise the retention or fix its consumers. `pillion outbox republish` sends events again, to every group.";
+    RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
+        "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
+        "Correct that node's `--cluster`. If the set should have its data, follow the steps in that node's log.";
+    GROUP_STALLED = "group-stalled", Critical, "not consuming",
+        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits.",
+        "Start or fix its consumers, or delete the group if it is unused.";
+    REPLICA_SET_UNAVAILABLE = "replica-set-unavailable", Critical, "cannot commit records",
+        "The set has had no leader, or too few members, for 30 s.",
+        "Run `pillion cluster status`, and start the missing members or PostgreSQL.";
+    REPLICA_SET_DEGRADED = "replica-set-degraded", Warning, "another failure may stop it",
+        "A member is out of sync, or cannot use the membership record.", "Run `pillion cluster status`.";
+    MEMBER_CRITICAL = "member-critical", Critical, "has a critical problem",
+        "Another member of the replica set has a critical problem, such as a loss.",
+        "Run `pillion status` on that member, or open its console.";
+    CONNECTOR_FAILED = "connector-failed", Critical, "failed",
+        "An error stopped the connector.", "Remove the cause; the connector retries by itself.";
+    CONNECTOR_PAUSED = "connector-paused", Critical, "paused in the web console",
+        "Someone paused the connector. It is critical after 15 minutes, unless a standby publishes.", "Resume it there.";
+    CONNECTOR_STALLED = "connector-stalled", Critical, "not publishing",
+        "For 30 s, it has had no connection, or changes have waited and none has moved.",
+        "Check PostgreSQL and the broker; the connector resumes by itself.";
+    GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
+        "`--adopt-slot`, `--accept-timeline` or `auto.init` passed a gap, the outbox was outside its publication, or a recovery had doubts.",
+        "Check those events' effects. After a flag, remove it. Unless you skipped the events on purpose, run `pillion outbox audit --repair`, with `--since all` after a lost volume.";
+    CONVERTERS_UNKNOWN = "converters-unknown", Warning, "its keys and values may differ from Debezium's",
+        "A connector takes over Debezium's slot, and neither its file nor a setting names the converters.",
+        "Set `key.converter` and `value.converter` to the Connect worker's.";
+    KEY_MISSING = "key-missing", Warning, "events are published without a key",
+        "Since this process started, an outbox has had events but no key column, so they are not kept in order.",
+        "Set `table.field.event.key` to the key's column, or to an empty value if there is none.";
+    ROWS_SKIPPED = "rows-skipped", Warning, "rows were not published",
+        "`on.error=skip` has dropped rows since this process started.",
+        "Find them in the log, and set `on.error=dead-letter` to keep such rows.";
+    CONTEXT_UNREADABLE = "context-unreadable", Warning, "trace contexts cannot be read",
+        "In the last hour, an event was published without its trace context, or without a part of it.",
+        "Store a W3C `traceparent`: by itself, in lines of `name=value`, or in a flat JSON object.";
+    PRUNE_FAILING = "prune-failing", Warning, "the outbox cannot be pruned",
+        "`outbox.retention.ms` cannot be applied.", "Remove the cause; pruning retries by itself.";
+    TABLE_STALE = "table-stale", Critical, "a table's records may differ from its rows",
+        "A captured table is stale, and is not being resynchronized. It is critical if its changes are not published.",
+        "Remove the cause, and run `pillion cdc resync` if it stays stale.";
+    SNAPSHOT_STALLED = "snapshot-stalled", Warning, "a snapshot makes no progress",
+        "A snapshot has read no row for 15 minutes.", "Look for a long transaction or a lock on the table.";
+    TIMERS_STALLED = "timers-stalled", Critical, "scheduled events are not released",
+        "For 30 s, an error has prevented releases, or an event has been due and none was released.",
+        "Remove the error, or end the transaction that locks the event's row.";
+    TIMERS_REJECTED = "timers-rejected", Warning, "the outbox rejected scheduled events",
+        "The outbox rejected scheduled events.",
+        "Delete them, or fix the cause and set their error to NULL, unless it says that they will be retried.";
+    SUBSCRIPTION_FAILED = "subscription-failed", Critical, "failed",
+        "An error stopped the subscription, or one of its topics was deleted.",
+        "Remove the cause; the subscription retries by itself.";
+    SUBSCRIPTION_STALLED = "subscription-stalled", Critical, "not delivering",
+        "It has had no connection for 30 s, or its table has been full and unchanged for five minutes.",
+        "Check its database, its workers and the broker.";
+    TOPIC_MISSING = "topic-missing", Warning, "waits for a topic",
+        "A topic that a subscription names has not existed for three minutes.",
+        "Correct its name in `topics`, or run `pillion topic create` if it has had no event yet.";
+    EVENTS_FAILING = "events-failing", Warning, "handlers fail",
+        "A subscription's handler has failed for an event.",
+        "Run `pillion subscription failing`, then fix the handler or discard the events.";
+    EVENTS_UNHANDLED = "events-unhandled", Warning, "events wait for a worker",
+        "The same event has been a subscription's oldest for five minutes.", "Start or fix the workers.";
+    EVENT_HELD = "event-held", Warning, "a handler does not finish",
+        "One transaction has held an event, and so its key, for a minute.", "Give the handler a timeout.";
+    FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
+        "An earlier release installed the subscription's functions. They keep working.",
+        "Run `pillion subscription init NAME --apply`, or omit `--apply` to print a migration.";
+    TABLES_EXPOSED = "tables-exposed", Warning, "anonymous roles can use pillion's tables",
+        "PUBLIC, `anon`, `anonymous`, `web_anon` or `authenticated` can use an outbox, or received or scheduled events.",
+        "Run the `REVOKE` that `pillion doctor` prints.";
+    DEAD_LETTERS_OPEN = "dead-letters-open", Warning, "dead letters are open",
+        "A connector's dead letter is neither replayed nor dismissed.",
+        "Run `pillion dead-letter list`, then replay or dismiss them.";
+    DEAD_LETTERS_UNKNOWN = "dead-letters-unknown", Warning, "its dead letters cannot be counted",
+        "The letters or their states cannot be read.", "Check the connector's ACLs, and run `pillion dead-letter list`.";
+    WAL_RETAINED = "wal-retained", Critical, "PostgreSQL retains much WAL for it",
+        "A slot or its copy retains 1 GiB, or 80 % of `max_slot_wal_keep_size`. The latter is critical for the slot itself.",
+        "Get the connector streaming, end long transactions, or raise the limit. For a backup's copy, run `pillion backup now`.";
+    SLOT_ABANDONED = "slot-abandoned", Warning, "nothing uses it",
+        "A slot named `pillion` or `pillion_*` is not configured and has been idle for three minutes, or no backup renews a copy.",
+        "Start its connector, or drop the slot.";
+    SUBSCRIPTION_MISSING = "subscription-missing", Warning, "nothing fills it",
+        "A table of received events is not configured, and has had no subscription for three minutes.",
+        "Add a `[subscription.NAME]` section, start the process that has one, or drop the subscription's tables.";
+    TIMERS_UNCONFIGURED = "timers-unconfigured", Critical, "nothing releases its events",
+        "A table of scheduled events is not configured. It is critical once an event for a configured outbox is three minutes late.",
+        "Run a connector of that outbox with `schedule.table` set to it. For an archive, run `COMMENT ON TABLE … IS NULL`.";
+    CERTIFICATE_EXPIRING = "certificate-expiring", Warning, "expires soon",
+        "A certificate or CA certificate in use expires within 14 days.", "Renew it, or remove it if it has been replaced.";
+    CERTIFICATE_EXPIRED = "certificate-expired", Critical, "expired",
+        "A certificate or CA certificate in use has expired. It is critical if the process presents it.",
+        "Renew it, or remove it if it has been replaced.";
+    BACKUP_FAILING = "backup-failing", Warning, "the last attempt was incomplete",
+        "The last backup had an error or a warning.", "Remove the cause, and run `pillion backup now`.";
+    BACKUP_OVERDUE = "backup-overdue", Warning, "the next one is overdue",
+        "No backup was completed for two intervals and a minute.", "Run `pillion backup now` to see the cause.";
+    BACKUP_WAL_MISSING = "backup-wal-missing", Warning, "a restore would lack its latest events",
+        "The WAL since the newest backup is not retained.",
+        "Free a replication slot, or raise `backup.slot.max.bytes`.";
+    DIRECTORY_EMPTY = "directory-empty", Critical, "its data directory was empty",
+        "An automatic restore is waiting or running, or another data directory has published from the slot.",
+        "See docs/backups.md#restore-after-a-lost-disk.";
+    RESTORE_ON_HOLD = "restore-on-hold", Critical, "only the broker runs after a restore",
+        "A restored directory was not resumed. It is critical once connectors or subscriptions have waited for 15 minutes.",
+        "Unless this is a rehearsal, start once with `--resume-after-restore`.";
+    NOT_RUNNING = "not-running", Critical, "not running",
+        "A command found a connector or a subscription stopped. It is critical after a failure.",
+        "Read its process's log, and start it.";
+    PROBLEMS_HIDDEN = "problems-hidden", Critical, "its problems cannot be read",
+        "A command may not read the list. It is critical if `/problemz` fails.",
+        "Set `ui.listen`, and pass `--command-config` with a user who may describe the cluster.";
+    STATE_UNKNOWN = "state-unknown", Warning, "its state is unknown",
+        "A command could not reach the console, the database or a topic.",
+        "Check the addresses and the user's permissions.";
+}

@@ -1,0 +1,169 @@
+//! The problems of a connector and of its captured tables.
+
+use std::time::Duration;
+
+use pillion_cdc::internal::{
+    Flow, Gap, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, prune_error, unknown_converters,
+    unreadable_contexts,
+};
+use pillion_cdc::{Snapshot, StaleState, Staleness, State, TableSnapshot, TableSnapshotState};
+
+use super::problem::age_of;
+use super::{Problem, STALL_TIME, Subject, codes};
+use crate::watched::{Watched, WatchedConnector};
+
+/// The time for work that shows no progress: decoding a large transaction, a snapshot's chunk, or a person's pause.
+const LONG_WORK_TIME: Duration = Duration::from_secs(900);
+/// A standby sees only the slot's position, which does not move within a transaction.
+const HOLDER_TIME: Duration = Duration::from_secs(300);
+/// The time for which an unreadable trace context is reported.
+const CONTEXT_TIME_MS: i64 = 3_600_000;
+const TABLE_PROBLEMS_MAX: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Facts {
+    pub(super) seen: Snapshot,
+    pub(super) flow: Flow,
+    pub(super) failure: Option<String>,
+    pub(super) paused_since_ms: Option<i64>,
+    pub(super) prune_error: Option<String>,
+    pub(super) contexts: UnreadableContexts,
+    pub(super) gap: Option<Gap>,
+    pub(super) captures_tables: bool,
+}
+
+pub(super) fn check(
+    WatchedConnector { name, status, config }: &WatchedConnector,
+    watched: &Watched,
+    now_ms: i64,
+) -> Vec<Problem> {
+    let mut facts = Facts {
+        seen: status.snapshot(),
+        flow: flow(status),
+        failure: status.pause().map(|pause| pause.reason),
+        paused_since_ms: status.suspended_since_ms(),
+        prune_error: prune_error(status),
+        contexts: unreadable_contexts(status),
+        gap: accepted_gap(status),
+        captures_tables: config.capture.is_enabled(),
+    };
+    let errors = [&mut facts.failure, &mut facts.seen.last_error, &mut facts.prune_error].into_iter().flatten();
+    for error in errors.chain(facts.gap.iter_mut().flat_map(|gap| &mut gap.causes)) {
+        *error = watched.shown_error(error);
+    }
+    let subject = Subject::named("connector", name);
+    let mut problems = problems(&subject, &facts, now_ms);
+    if config.adopt_slot || config.slot_start_lsn.is_some() {
+        problems.extend(unknown_converters(config).map(|detail| codes::CONVERTERS_UNKNOWN.of(&subject, detail)));
+    }
+    let no_key = |table| format!("table {table} has no column {}", config.router.event_key);
+    problems.extend(keyless_table(status).map(|table| codes::KEY_MISSING.of(&subject, no_key(table))));
+    if facts.seen.state == State::Streaming {
+        let of_tables = status.tables().filter_map(|table| {
+            let stale = table.stale.as_ref().map(|Staleness { state, reason, .. }| (*state, reason.as_str()));
+            Some(
+                of_table(&subject, &table.table.to_string(), stale, table.snapshot)?
+                    .revealing(Some(&table.topic), None),
+            )
+        });
+        problems.extend(of_tables.take(TABLE_PROBLEMS_MAX));
+    }
+    problems
+}
+
+pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if let Some(since_ms) = facts.paused_since_ms {
+        let paused = codes::CONNECTOR_PAUSED.of(subject, format!("it was paused {} ago", age_of(since_ms, now_ms)));
+        problems.push(paused.warning_for(LONG_WORK_TIME, facts.flow.received));
+    } else if let Some(reason) = &facts.failure {
+        problems.push(codes::CONNECTOR_FAILED.of(subject, reason));
+    } else {
+        problems.extend(stall(subject, facts, now_ms));
+    }
+    problems.extend(facts.prune_error.as_ref().map(|error| codes::PRUNE_FAILING.of(subject, error)));
+    if facts.seen.rows_skipped > 0 {
+        problems
+            .push(codes::ROWS_SKIPPED.of(subject, format!("{} since the process started", facts.seen.rows_skipped)));
+    }
+    let UnreadableContexts { count, last_time_ms, last_reason } = &facts.contexts;
+    if *count > 0 && now_ms - last_time_ms < CONTEXT_TIME_MS {
+        let detail = format!("{count} since the process started, last in {last_reason}");
+        problems.push(codes::CONTEXT_UNREADABLE.of(subject, detail));
+    }
+    if let Some(Gap { id, time_ms, causes, .. }) = &facts.gap {
+        let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), causes.join("; later, "));
+        let mut gap = codes::GAP_ACCEPTED.of(subject, detail);
+        if facts.captures_tables {
+            gap = gap.with_fix("Remove any flag, and run `pillion cdc audit --repair`.");
+        }
+        problems.push(gap.until_dismissed(id));
+    }
+    problems
+}
+
+/// All causes share one delay, so a connector that alternates between them has stalled too.
+fn stall(subject: &Subject, Facts { seen, flow, .. }: &Facts, now_ms: i64) -> Option<Problem> {
+    let cause = match seen.state {
+        State::Starting => "it is starting",
+        State::WaitingForPostgres => "it is waiting for PostgreSQL",
+        State::WaitingForBroker => "it is waiting for the broker",
+        State::Stopped => "it has stopped",
+        State::Standby if flow.has_unreceived => "the client that holds its slot confirms nothing",
+        State::Streaming if flow.has_unpublished => "the broker has not committed its rows",
+        State::Streaming if flow.has_unreceived => "PostgreSQL does not deliver its changes",
+        State::Standby | State::Streaming => return None,
+    };
+    let mut detail = cause.to_owned();
+    if seen.pending_commit_time_ms != 0 {
+        detail += &format!(", and the lag is {}", age_of(seen.pending_commit_time_ms, now_ms));
+    }
+    let is_connected = matches!(seen.state, State::Streaming | State::Standby);
+    let problem = match (&flow.obstacle, &seen.last_error) {
+        (Some(obstacle), _) if is_connected => blocked(subject, &detail, obstacle),
+        (_, Some(error)) => codes::CONNECTOR_STALLED.of(subject, format!("{detail}: {error}")),
+        _ => codes::CONNECTOR_STALLED.of(subject, detail),
+    };
+    // Heartbeats commit while the source is blocked, and the source is read ahead while the broker is.
+    let progress = if flow.has_unpublished { seen.commits } else { flow.received.wrapping_add(seen.rows_published) };
+    Some(match seen.state {
+        _ if is_connected && flow.is_decoding => problem.after(LONG_WORK_TIME, progress),
+        State::Standby => problem.after(HOLDER_TIME, progress),
+        _ if seen.last_error.is_some() => problem.warning_for(STALL_TIME, progress),
+        _ => problem.after(STALL_TIME, progress),
+    })
+}
+
+fn blocked(subject: &Subject, detail: &str, obstacle: &Obstacle) -> Problem {
+    let (cause, fix) = match obstacle {
+        Obstacle::Standbys(slots) => (
+            format!("the server waits for the standby of slot {slots}"),
+            "Start that standby, or remove its slot from synchronized_standby_slots.",
+        ),
+        Obstacle::Lock => ("its walsender waits for a lock".to_owned(), "End the session that holds it; see pg_locks."),
+        Obstacle::OpenTransaction(id) => {
+            (format!("polling waits for transaction {id}"), "End that transaction; see pg_stat_activity.backend_xid.")
+        }
+    };
+    codes::CONNECTOR_STALLED.of(subject, format!("{detail}: {cause}")).with_fix(fix)
+}
+
+pub(super) fn of_table(
+    subject: &Subject,
+    table: &str,
+    stale: Option<(StaleState, &str)>,
+    snapshot: TableSnapshot,
+) -> Option<Problem> {
+    let problem = |reason| codes::TABLE_STALE.of(subject, format!("{table}: {reason}"));
+    match stale {
+        // A migration may add a new table's key in its next step.
+        Some((StaleState::LeftOut, reason)) => Some(problem(reason).warning_for(STALL_TIME, 0)),
+        Some((StaleState::Reported, reason)) => Some(problem(reason).critical_if(false)),
+        _ if matches!(snapshot.state, TableSnapshotState::Running | TableSnapshotState::Blocked) => {
+            let stalled =
+                codes::SNAPSHOT_STALLED.of(subject, format!("it has read {} rows of {table}", snapshot.rows_read));
+            Some(stalled.after(LONG_WORK_TIME, snapshot.rows_read))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,178 @@
+//! Hazards to a database: retained WAL, exposed tables, and slots and tables that nothing serves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use pillion_cdc::internal::backup::{is_copy_of, is_streaming, uses_slot};
+use pillion_cdc::internal::inventory::{Inventory, Slot, Table, inspect, inspect_selected};
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
+
+use super::codes::{SLOT_ABANDONED, SUBSCRIPTION_MISSING, TABLES_EXPOSED, TIMERS_UNCONFIGURED, WAL_RETAINED};
+use super::problem::{Problem, Subject};
+use crate::watched::Watched;
+
+/// The next check names the remaining tables.
+const REVOKED_MAX: usize = 100;
+const RETAINED_BYTES_MAX: u64 = 1 << 30;
+/// The time that another process has for a restart.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(180);
+
+/// The parts of a configuration that use databases.
+#[derive(Default)]
+pub struct DatabaseUsers<'a> {
+    /// The connectors, with their names.
+    pub connectors: Vec<(&'a str, &'a ConnectorConfig)>,
+    /// The subscriptions.
+    pub subscriptions: Vec<&'a SubscriptionConfig>,
+    /// The slots whose process is known to take no backups.
+    pub slots_without_backups: Vec<&'a str>,
+}
+
+impl DatabaseUsers<'_> {
+    /// Inspects their databases, for at most ten seconds.
+    pub async fn hazards(&self) -> Vec<Problem> {
+        self.problems(&inspect(self.urls()).await)
+    }
+
+    /// The tables that anonymous roles can use. It connects to no standby that a URL merely lists.
+    pub async fn exposures(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for url in self.urls() {
+            problems.extend(inspect_selected(url).await.and_then(|database| self.exposed(&database)));
+        }
+        problems
+    }
+
+    fn urls(&self) -> Vec<&PostgresUrl> {
+        let urls = self.connectors.iter().map(|(_, config)| &config.postgres);
+        urls.chain(self.subscriptions.iter().map(|config| &config.postgres)).collect()
+    }
+
+    fn problems(&self, databases: &[Inventory]) -> Vec<Problem> {
+        let mut problems =
+            Vec::from_iter(self.connectors.iter().filter_map(|(name, config)| self.wal(name, config, databases)));
+        // Nothing streams from the slots that a standby keeps for a failover.
+        for database in databases.iter().filter(|database| !database.is_standby) {
+            problems.extend(database.slots.iter().filter_map(|slot| self.abandoned(database, slot)));
+            problems.extend(database.tables.iter().filter_map(|table| self.unserved(database, table)));
+            problems.extend(self.exposed(database));
+        }
+        problems
+    }
+
+    /// Reports the worst of a connector's slot and its copies on all hosts, because they retain the same WAL.
+    fn wal(&self, name: &str, config: &ConnectorConfig, databases: &[Inventory]) -> Option<Problem> {
+        let is_near_limit =
+            |slot: &Slot| slot.spare_bytes.is_some_and(|spare| spare < slot.retained_bytes.cast_signed() / 4);
+        let is_critical =
+            |database: &Inventory, slot: &Slot| is_near_limit(slot) && slot.name == config.slot && !database.is_standby;
+        let (database, slot) = databases
+            .iter()
+            .filter(|database| reaches(&config.postgres, database))
+            .flat_map(|database| database.slots.iter().map(move |slot| (database, slot)))
+            .filter(|(_, slot)| slot.name == config.slot || is_copy_of(&config.slot, &slot.name))
+            .filter(|(_, slot)| slot.retained_bytes > RETAINED_BYTES_MAX || is_near_limit(slot))
+            .filter(|(database, slot)| database.is_standby || self.abandoned(database, slot).is_none())
+            .max_by_key(|(database, slot)| (is_critical(database, slot), slot.retained_bytes))?;
+        let limit = if is_near_limit(slot) { ", and max_slot_wal_keep_size will soon invalidate it" } else { "" };
+        let problem = WAL_RETAINED.of(&Subject::named("connector", name), retention(database, slot) + limit);
+        Some(problem.critical_if(is_critical(database, slot)))
+    }
+
+    fn abandoned(&self, database: &Inventory, slot: &Slot) -> Option<Problem> {
+        let is_configured = |config: &ConnectorConfig| config.slot == slot.name && uses_slot(config);
+        let is_related = |config: &ConnectorConfig| config.slot == slot.name || is_copy_of(&config.slot, &slot.name);
+        let is_pillions =
+            slot.name == "pillion" || slot.name.starts_with("pillion_") || self.connectors_of(database).any(is_related);
+        if slot.is_active || !is_pillions || self.connectors_of(database).any(is_configured) {
+            return None;
+        }
+        // A copy is never active, so it is judged by its original.
+        let idle_seconds = match database.slots.iter().find(|original| is_copy_of(&original.name, &slot.name)) {
+            Some(original) if self.slots_without_backups.contains(&original.name.as_str()) => None,
+            Some(original) => self.abandoned(database, original).map(|_| original.idle_seconds)?,
+            None => slot.idle_seconds,
+        };
+        let problem = SLOT_ABANDONED.of(&Subject::named("slot", &slot.name), retention(database, slot));
+        let fix = "If a stopped connector or a restore needs it, start that. Otherwise run";
+        once_idle(problem.with_fix(format!("{fix} `SELECT pg_drop_replication_slot('{}')`.", slot.name)), idle_seconds)
+    }
+
+    fn unserved(&self, database: &Inventory, table: &Table) -> Option<Problem> {
+        let (name, address) = (table.qualified(), &database.address);
+        let subject = Subject::named("table", &name.to_string());
+        let Some(outbox) = &table.outbox else {
+            if self.subscriptions.iter().any(|config| config.table == name && reaches(&config.postgres, database)) {
+                return None;
+            }
+            let detail = format!("no running subscription delivers to {name} in {address}");
+            return once_idle(SUBSCRIPTION_MISSING.of(&subject, detail), table.idle_seconds);
+        };
+        if self.connectors_of(database).any(|config| table.is_released_by(config, &database.tables)) {
+            return None;
+        }
+        let is_own = self.connectors_of(database).any(|config| table.is_destined_for(config));
+        let is_overdue = table.idle_seconds.is_some_and(is_long);
+        let events = if is_overdue { "overdue events" } else { "the scheduled events" };
+        let detail = format!("{name} in {address} holds {events} for {outbox}");
+        (is_own || is_overdue).then(|| TIMERS_UNCONFIGURED.of(&subject, detail).critical_if(is_own && is_overdue))
+    }
+
+    fn exposed(&self, database: &Inventory) -> Option<Problem> {
+        let own = database
+            .grants
+            .iter()
+            .filter(|it| it.is_marked || self.connectors_of(database).any(|config| it.is_on_outbox_of(config)));
+        let (tables, roles): (BTreeSet<_>, BTreeSet<_>) = own.map(|it| (&*it.table, &*it.role)).unzip();
+        let [tables, roles] =
+            [tables, roles].map(|names| Vec::from_iter(names.into_iter().take(REVOKED_MAX)).join(", "));
+        let problem = TABLES_EXPOSED
+            .of(&Subject::only("database"), format!("{roles} can read or write events in {}", database.address));
+        let fix =
+            format!("Grant your services' own roles what they need, and run `REVOKE ALL ON {tables} FROM {roles}`.");
+        (!tables.is_empty()).then(|| problem.with_fix(fix))
+    }
+
+    fn connectors_of(&self, database: &Inventory) -> impl Iterator<Item = &ConnectorConfig> {
+        self.connectors.iter().map(|(_, config)| *config).filter(move |config| reaches(&config.postgres, database))
+    }
+}
+
+/// The hazards of this process's databases. In a replica set, the leader reports them.
+pub(super) async fn check(watched: &Watched) -> Vec<Problem> {
+    if watched.is_starting() || watched.is_follower() {
+        return Vec::new();
+    }
+    let (connectors, subscriptions) = (watched.connectors(), watched.subscriptions());
+    let without_backups = connectors.iter().filter(|one| is_streaming(&one.config) && watched.backups().is_none());
+    let users = DatabaseUsers {
+        connectors: connectors.iter().map(|one| (one.name.as_str(), &*one.config)).collect(),
+        subscriptions: subscriptions.iter().map(|one| &*one.config).collect(),
+        slots_without_backups: without_backups.map(|one| one.config.slot.as_str()).collect(),
+    };
+    users.hazards().await
+}
+
+/// Where PostgreSQL does not know the idle time, a running process measures it, and a command reports at once.
+fn once_idle(problem: Problem, idle_seconds: Option<i64>) -> Option<Problem> {
+    match idle_seconds {
+        Some(seconds) => is_long(seconds).then_some(problem),
+        None => Some(problem.after(IDLE_TIME_MAX, 0)),
+    }
+}
+
+fn is_long(seconds: i64) -> bool {
+    seconds >= IDLE_TIME_MAX.as_secs().cast_signed()
+}
+
+fn reaches(url: &PostgresUrl, database: &Inventory) -> bool {
+    database.urls.contains(&url.to_string())
+}
+
+fn retention(database: &Inventory, slot: &Slot) -> String {
+    format!("slot {} retains {} MiB of WAL in {}", slot.name, slot.retained_bytes >> 20, database.address)
+}
+
+#[cfg(test)]
+mod tests;

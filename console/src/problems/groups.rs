@@ -1,0 +1,134 @@
+//! Finds the groups whose records wait. Each partition is timed, because one bad record stops only its own.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::time::{Duration, Instant};
+
+use pillion_broker::internal::{Backlog, GroupBacklog, visit_backlogs};
+use pillion_cdc::internal::subscription::SubscriptionState::{Degraded, Delivering, Standby};
+
+use super::problem::age;
+use super::{Problem, Subject, codes};
+use crate::watched::Watched;
+
+/// Longer than the usual intervals between commits, which is 60 s in Kafka Connect.
+const WARNING_TIME: Duration = Duration::from_secs(90);
+/// A hung consumer leaves its group after `max.poll.interval.ms`, 300 s by default, and must be reported before that.
+const CRITICAL_TIME: Duration = Duration::from_secs(180);
+/// The checks after a group's arrival within which a fetch of the first record is attributed to it.
+const ARRIVAL_CHECKS: u8 = 4;
+/// They take about 700 kB.
+const PARTITIONS_MAX: usize = 14_000;
+const PROBLEMS_MAX: usize = 50;
+
+/// The partitions in which a group has a backlog or no commit, by a hash of the group and the partition.
+#[derive(Default)]
+pub(super) struct Positions(HashMap<u64, Position>);
+
+struct Position {
+    offset: i64,
+    cause: Option<Cause>,
+    /// The time since which records have waited at `offset` for `cause`.
+    since: Instant,
+    checks: u8,
+    has_fetched_start: bool,
+    is_current: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Unread,
+    /// The records are older than the group, which seems to have fetched them. Another consumer may have done that.
+    Uncommitted,
+    /// With the low bits of its last offset, which changes while its producer writes.
+    OpenTransaction(u16),
+}
+
+struct Wait {
+    time: Duration,
+    cause: Cause,
+}
+
+pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) -> Vec<Problem> {
+    let Some(broker) = watched.broker() else { return Vec::new() };
+    let (subscriptions, mut problems) = (watched.subscriptions(), Vec::new());
+    visit_backlogs(&broker, &mut |mut group| {
+        // A subscription commits without joining its group. In its other states, it reports its own problem.
+        if let Some(own) = subscriptions.iter().find(|it| it.config.group() == *group.name) {
+            let includes = own.config.topic_filter();
+            group.has_members = matches!(own.status.snapshot().state, Delivering | Degraded | Standby);
+            group.partitions.retain(|it| group.has_members && includes(&it.topic));
+        }
+        if let Some(problem) = positions.problem(&group, now) {
+            problems.push(problem);
+            problems.sort_by_key(|problem| problem.severity);
+            problems.truncate(PROBLEMS_MAX);
+        }
+    });
+    positions.end_check();
+    problems
+}
+
+impl Positions {
+    pub(super) fn problem(&mut self, group: &GroupBacklog, now: Instant) -> Option<Problem> {
+        let waits = group.partitions.iter().filter_map(|it| Some((self.wait(group, it, now)?, it)));
+        let (Wait { time, cause }, Backlog { topic, partition, position, .. }) = waits
+            .filter(|(wait, _)| wait.time >= WARNING_TIME)
+            .max_by_key(|(wait, _)| (wait.cause != Cause::Uncommitted, wait.time))?;
+        let place =
+            position.map_or("where it has committed nothing".to_owned(), |offset| format!("at offset {offset}"));
+        let members = if group.has_members { "" } else { "it has no members, and " };
+        let detail =
+            format!("{members}records have waited for {} in partition {partition} of {topic}, {place}", age(time));
+        // Consumers that never commit may keep their offsets elsewhere.
+        let commits = group.partitions.iter().any(|it| it.position.is_some());
+        let is_critical = group.has_members && commits && cause != Cause::Uncommitted && time >= CRITICAL_TIME;
+        let mut problem = codes::GROUP_STALLED.of(&Subject::named("group", &group.name), detail);
+        if let Cause::OpenTransaction(_) = cause {
+            problem = problem
+                .with_fix("An open Kafka transaction holds them back. Restart its producer, or wait for its timeout.");
+        }
+        Some(problem.critical_if(is_critical).revealing(Some(topic), Some(&group.name)))
+    }
+
+    /// Forgets the partitions that have caught up or are gone.
+    pub(super) fn end_check(&mut self) {
+        self.0.retain(|_, position| std::mem::take(&mut position.is_current));
+    }
+
+    /// The time for which records have waited in a partition.
+    fn wait(&mut self, group: &GroupBacklog, backlog: &Backlog, now: Instant) -> Option<Wait> {
+        let Backlog { topic, partition, position: committed, consumable, is_start_fetched, blocking_transaction } =
+            backlog;
+        let has_records_from = |offset: i64| offset.max(consumable.start) < consumable.end;
+        let key = self.0.hasher().hash_one((&group.name, topic, partition));
+        // Half of the room is kept for the partitions that can become critical.
+        let room = if group.has_members && committed.is_some() { PARTITIONS_MAX } else { PARTITIONS_MAX / 2 };
+        if committed.is_some_and(|offset| !has_records_from(offset) && blocking_transaction.is_none())
+            || self.0.len() >= room && !self.0.contains_key(&key)
+        {
+            return None;
+        }
+        // Without a commit, the consumer may have started at the end, so only later records count.
+        let position = self.0.entry(key).or_insert(Position {
+            offset: consumable.end,
+            cause: None,
+            since: now,
+            checks: 0,
+            has_fetched_start: false,
+            is_current: true,
+        });
+        position.has_fetched_start |= *is_start_fetched && group.has_members && position.checks < ARRIVAL_CHECKS;
+        (position.checks, position.is_current) = (position.checks.saturating_add(1), true);
+        let offset = committed.unwrap_or(position.offset);
+        let cause = match blocking_transaction {
+            _ if has_records_from(offset) => Some(Cause::Unread),
+            Some(last_offset) => Some(Cause::OpenTransaction(*last_offset as u16)),
+            None => (position.has_fetched_start && !consumable.is_empty()).then_some(Cause::Uncommitted),
+        };
+        if (offset, cause) != (position.offset, position.cause) {
+            (position.offset, position.cause, position.since) = (offset, cause, now);
+        }
+        Some(Wait { time: now.duration_since(position.since), cause: cause? })
+    }
+}

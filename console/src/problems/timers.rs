@@ -1,0 +1,44 @@
+//! The problems of a connector's scheduled events.
+
+use pillion_cdc::State;
+use pillion_cdc::internal::{ScheduleStatus, schedule_tables};
+
+use super::problem::age;
+use super::{Problem, STALL_TIME, Subject, codes};
+use crate::viewer::Role;
+use crate::watched::{Watched, WatchedConnector};
+
+pub(super) fn check(connector: &WatchedConnector, watched: &Watched) -> Vec<Problem> {
+    // A connector that does not stream is a standby, or has a problem of its own.
+    if connector.status.snapshot().state != State::Streaming {
+        return Vec::new();
+    }
+    let of_table = |(index, mut status): (usize, ScheduleStatus)| {
+        // The outbox's error may quote the row.
+        if !watched.permits(Role::Administrator) {
+            status.failures.clear();
+        }
+        match index {
+            0 => problems(&Subject::named("connector", &connector.name), &status),
+            _ => problems(&Subject::named("table", &status.table.to_string()), &status),
+        }
+    };
+    schedule_tables(&connector.status).into_iter().enumerate().flat_map(of_table).collect()
+}
+
+pub(super) fn problems(subject: &Subject, status: &ScheduleStatus) -> Vec<Problem> {
+    let ScheduleStatus { table, released, failed, failures, overdue, error, .. } = status;
+    let mut problems = Vec::new();
+    let delay = format!("an event in {table} is overdue by {}", age(*overdue));
+    if let Some(error) = error {
+        let detail = if overdue.is_zero() { error.clone() } else { format!("{delay}: {error}") };
+        problems.push(codes::TIMERS_STALLED.of(subject, detail).warning_for(STALL_TIME, *released));
+    } else if !overdue.is_zero() {
+        problems.push(codes::TIMERS_STALLED.of(subject, delay).after(STALL_TIME, *released));
+    }
+    if *failed > 0 {
+        let example = failures.first().map(|(id, error)| format!(", such as {id}: {error}")).unwrap_or_default();
+        problems.push(codes::TIMERS_REJECTED.of(subject, format!("{table} has {failed} of them{example}")));
+    }
+    problems
+}

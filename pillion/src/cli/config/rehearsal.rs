@@ -1,0 +1,46 @@
+//! Reads a configuration as a start would, and collects the warnings that the start would log.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+
+use crate::config::{Configuration, Layers, Parts};
+use crate::{backups, sidecar};
+
+#[derive(Clone, Default)]
+struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl<S: Subscriber> Layer<S> for Warnings {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let (mut text, mut all) = (String::new(), self.0.lock());
+        let is_warning = *event.metadata().level() <= Level::WARN;
+        if is_warning
+            && DefaultFields::new().format_fields(Writer::new(&mut text), event).is_ok()
+            && !all.contains(&text)
+        {
+            all.push(text);
+        }
+    }
+}
+
+/// Returns the warnings, or else the problems.
+pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
+    let logged = Warnings::default();
+    let _collecting = tracing::subscriber::set_default(tracing_subscriber::registry().with(logged.clone()));
+    let all = Configuration::read(layers, Parts { broker: true, connector: true }).map_err(|error| error.problems)?;
+    let has_login = sidecar::has_login(&all).map_err(|error| vec![error.to_string()])?;
+    pillion_console::internal::log_start_warnings(&all.console, &all.console_options, has_login);
+    if let Some(broker) = &all.broker {
+        pillion_broker::internal::log_start_warnings(broker);
+        if let Some(pillion_backup::Destination::Directory(path)) = &all.backup.destination {
+            backups::warn_if_on_one_disk([path.clone(), broker.data_directory.clone()]);
+        }
+    }
+    let urls = all.connectors.iter().map(|it| &it.config.postgres).chain(&all.arbiter);
+    urls.chain(all.subscriptions.iter().map(|it| &it.config.postgres))
+        .for_each(pillion_cdc::internal::log_url_warnings);
+    Ok([all.warnings, logged.0.lock().clone()].concat())
+}

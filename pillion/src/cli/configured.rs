@@ -1,0 +1,78 @@
+//! The cluster, connectors and subscriptions that a configuration describes, for commands that need no database.
+
+use anyhow::Result;
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
+use pillion_client::SecurityConfig;
+
+use super::cluster::{Cluster, ClusterFlags};
+use super::cluster_access::direct;
+use super::flags::{ConfigurationFlags, SourceFlags};
+use crate::config::{self, Configuration, Parts, Process};
+
+pub(super) struct Configured {
+    pub(super) process: Process,
+    pub(super) connectors: Vec<(String, ConnectorConfig)>,
+    pub(super) subscriptions: Vec<SubscriptionConfig>,
+}
+
+impl Configured {
+    pub(super) fn read(
+        cluster: &ClusterFlags,
+        source: &SourceFlags,
+        flags: &ConfigurationFlags,
+    ) -> Result<(Self, Cluster)> {
+        let mut configured = Self { process: flags.process(), connectors: Vec::new(), subscriptions: Vec::new() };
+        let layers = flags.command_layers(|layers| {
+            layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
+            source.add_to(layers);
+        });
+        let mut configuration = match Configuration::read(layers, Parts { broker: false, connector: true }) {
+            // The environment alone may be meant for something else.
+            Err(_) if source.postgres.is_none() && flags.config.is_empty() && flags.set.is_empty() => {
+                return Ok((configured, cluster.resolve()?));
+            }
+            read => read?,
+        };
+        let cluster = find_cluster(cluster, &configuration, &configured.process, None)?;
+        configuration.direct_connectors(|servers, _| servers.clone_from(&cluster.config.bootstrap_servers));
+        configured.subscriptions = configuration.subscriptions.drain(..).map(|it| it.config).collect();
+        let nowhere = config::NO_DATABASE.parse::<PostgresUrl>()?.to_string();
+        for connector in configuration.connectors {
+            let name = source.connector.as_deref().unwrap_or(connector.name()).to_owned();
+            let mut config = connector.config;
+            if config.bootstrap_servers == cluster.config.bootstrap_servers
+                && config.security == SecurityConfig::default()
+            {
+                config.security = cluster.config.security.clone();
+            }
+            if config.postgres.to_string() != nowhere {
+                configured.connectors.push((name, config));
+            }
+        }
+        Ok((configured, cluster))
+    }
+}
+
+/// The cluster of the flags, or else of the top-level `bootstrap.servers`, of the listeners, of the sections, or `default`.
+pub(super) fn find_cluster(
+    flags: &ClusterFlags,
+    all: &Configuration,
+    process: &Process,
+    default: Option<&str>,
+) -> Result<Cluster> {
+    let plain = all.connectors.iter().find(|it| it.section.is_none());
+    let named = all.connectors.iter().find(|it| it.section.is_some() && process.first_address().is_none());
+    let external = plain.into_iter().chain(named).find(|it| !it.uses_own_broker).map(|it| &it.config);
+    let own = process.first_address().or(default).map(|address| vec![address.to_owned()]);
+    let Some(servers) = external.map(|it| it.bootstrap_servers.clone()).or(own) else { return flags.resolve() };
+    let Some(mut cluster) = flags.resolve_at(servers)? else { return flags.resolve() };
+    let client = &mut cluster.config;
+    if client.security.protocol() == SecurityConfig::default().protocol() {
+        client.security = external.or(all.plain_connector()).map(|it| it.security.clone()).unwrap_or_default();
+        if external.is_none() {
+            direct(process, &mut client.bootstrap_servers, &mut client.security);
+        }
+    }
+    Ok(cluster)
+}

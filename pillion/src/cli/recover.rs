@@ -1,0 +1,185 @@
+//! `pillion recover`: fills a gap from the outbox table, after showing the plan.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use pillion_broker::internal::backup::Restore;
+use pillion_broker::{Broker, RunningBroker};
+use pillion_cdc::internal::recovery::{self, Plan};
+use pillion_cdc::{ConnectorConfig, Delivery};
+use serde_json::{Value, json};
+
+use super::cluster::Cluster;
+use super::connectors::{Chosen, ConnectorsFlags};
+use super::process::{self, Kind};
+use super::text::{counted, escaped, write_json};
+use crate::backups::empty;
+use crate::backups::restored::Restored;
+use crate::config::{Configuration, Parts};
+use crate::own_broker;
+
+/// Publish the outbox rows that were missed after a lost slot, a failover or an upgrade
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion recover --config pillion.toml --dry-run
+  pillion recover --config pillion.toml --connector orders --yes
+
+It compares the table with the topics, publishes the missing rows in order, and replaces the slot.
+Captured tables are resynchronized instead.
+Services may keep writing, and a failed connector continues at its next retry. If the process is
+down, run it as the same user, because it then opens the data directory. It can be repeated.")]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    connectors: ConnectorsFlags,
+    /// Do not ask
+    #[arg(short, long, conflicts_with = "dry_run")]
+    yes: bool,
+    /// Only show the plan
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(short = 'J', long)]
+    json: bool,
+}
+
+impl Arguments {
+    pub(super) fn execute(self) -> Result<()> {
+        let mut chosen = self.connectors.all()?;
+        if chosen.iter().any(|one| one.config.delivery == Delivery::ExactlyOnce) {
+            for one in chosen.iter().filter(|one| one.config.delivery != Delivery::ExactlyOnce) {
+                eprintln!("connector {}: skipped, because recovery needs delivery=exactly-once", one.name);
+            }
+            chosen.retain(|one| one.config.delivery == Delivery::ExactlyOnce);
+        }
+        process::run(Kind::Tool, async {
+            let mut documents = Vec::new();
+            for mut one in chosen {
+                // An empty directory stays empty until the plan is accepted, so that it can still be restored.
+                let directory = self.connectors.process().data_directory;
+                let is_refused = Restore::is_vacant(&directory) && empty::reason(&directory).is_some();
+                let stand_in = is_refused.then(tempfile::tempdir).transpose()?;
+                let mut broker = self.reach_cluster(&mut one, stand_in.as_ref().map(|it| it.path())).await?;
+                let to_replace = if is_refused { broker.as_mut() } else { None };
+                let outcome =
+                    self.recover(&mut one, to_replace).await.with_context(|| format!("connector {}", one.name));
+                if let Some(broker) = broker {
+                    broker.shutdown().await.context("the broker did not stop cleanly")?;
+                }
+                documents.push(outcome?);
+            }
+            if self.json {
+                write_json(&mut io::stdout().lock(), &Value::from(documents))?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Opens the data directory if the connector's own single broker is down.
+    async fn reach_cluster(&self, one: &mut Chosen, stand_in: Option<&Path>) -> Result<Option<RunningBroker>> {
+        let process = self.connectors.process();
+        let is_own = one.config.bootstrap_servers
+            == [process.first_address().unwrap_or(pillion_cdc::internal::DEFAULT_BOOTSTRAP)];
+        ensure!(
+            !is_own || Restored::read(&process.data_directory).ok().flatten().is_none(),
+            "the data directory was restored and is on hold; first start once with --resume-after-restore and on.gap=recover"
+        );
+        let unreachable = match Cluster::of_connector(&one.config).connect().await {
+            Ok(client) => {
+                client.shutdown().await;
+                return Ok(None);
+            }
+            Err(error) => error,
+        };
+        let owned = process.data_directory.join(if stand_in.is_some() { empty::MARK } else { "meta.properties" });
+        let Ok(meta) = owned.metadata() else { return Err(unreachable) };
+        if !is_own || self.own()?.arbiter.is_some() {
+            return Err(unreachable);
+        }
+        ensure!(
+            std::os::unix::fs::MetadataExt::uid(&meta) == rustix::process::geteuid().as_raw(),
+            "the broker is down, and another user owns {}; run this command as that user",
+            process.data_directory.display()
+        );
+        self.open(&mut one.config, stand_in).await.map(Some).with_context(|| format!("{unreachable:#}"))
+    }
+
+    fn own(&self) -> Result<Configuration> {
+        Ok(Configuration::read(self.connectors.layers(|_| {}), Parts { broker: true, connector: false })?)
+    }
+
+    /// Starts a broker that only this connector can find.
+    async fn open(&self, connector: &mut ConnectorConfig, stand_in: Option<&Path>) -> Result<RunningBroker> {
+        let mut config = own_broker::private(&self.own()?.broker.context("no broker is configured")?);
+        if let Some(directory) = stand_in {
+            config.data_directory = directory.to_owned();
+        }
+        let broker = Broker::start(config).await?;
+        let access = own_broker::cluster(&broker);
+        (connector.bootstrap_servers, connector.security) = (access.bootstrap_servers, access.security);
+        Ok(broker)
+    }
+
+    async fn recover(
+        &self,
+        Chosen { name, config }: &mut Chosen,
+        stand_in: Option<&mut RunningBroker>,
+    ) -> Result<Value> {
+        let mut out: Box<dyn Write> = if self.json { Box::new(io::stderr()) } else { Box::new(io::stdout()) };
+        let mut plan = recovery::plan(config).await?;
+        if let Some(Plan { cause, missing_rows, doubts, risks }) = &plan {
+            writeln!(out, "connector {name}: {}", escaped(cause))?;
+            if config.capture.is_enabled() {
+                writeln!(out, "Plan: resume from the slot, and resynchronize the tables.")?;
+            } else {
+                writeln!(
+                    out,
+                    "Plan: publish {} from the table, and resume after them.",
+                    counted(*missing_rows, "row")
+                )?;
+            }
+            doubts.iter().chain(risks).try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
+            if !self.dry_run {
+                self.confirm()?;
+                if let Some(broker) = stand_in {
+                    std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
+                }
+                plan = recovery::recover(config, doubts).await?;
+            }
+        } else if let Some(broker) = stand_in {
+            // Otherwise the next start would be refused again.
+            writeln!(out, "Plan: begin with an empty data directory, without the records of its backups.")?;
+            if !self.dry_run {
+                self.confirm()?;
+                std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
+            }
+        }
+        match &plan {
+            None => writeln!(out, "connector {name}: it continues where the topics end, so there is no gap to fill")?,
+            Some(_) if self.dry_run => {}
+            Some(done) => {
+                let work =
+                    if config.capture.is_enabled() { "the slot".to_owned() } else { counted(done.missing_rows, "row") };
+                writeln!(out, "Recovered {work}. The connector continues at its next retry or start.")?;
+                if !done.doubts.is_empty() || !done.risks.is_empty() {
+                    writeln!(out, "The cautions stay on the list of problems until you dismiss them.")?;
+                }
+            }
+        }
+        Ok(json!({ "connector": name, "dryRun": self.dry_run, "gap": plan }))
+    }
+
+    fn confirm(&self) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        ensure!(io::stdin().is_terminal(), "nothing was changed; add --yes to carry out this plan");
+        eprint!("Continue? [y/N] ");
+        let mut response = String::new();
+        io::stdin().read_line(&mut response)?;
+        ensure!(["y", "yes"].contains(&&*response.trim().to_ascii_lowercase()), "nothing was changed");
+        Ok(())
+    }
+}

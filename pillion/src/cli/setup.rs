@@ -1,0 +1,117 @@
+//! `pillion setup`: does the work of the three `init` commands for every database of a configuration.
+
+mod database;
+
+use std::io::{IsTerminal, Write};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
+use pillion_cdc::PostgresUrl;
+use serde_json::json;
+
+use self::database::{Database, Roles, UNSET_HOST};
+use super::flags::ConfigurationFlags;
+use super::outbox::init::{CHECK_SLOT, Part, select};
+use super::process::{self, Kind};
+use super::text::escaped;
+use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
+
+/// Print or run the SQL that sets up every database of a configuration
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion setup --config pillion.toml --role relay --apply      tables, publications, slots and grants
+  pillion setup orders --config pillion.toml --only migration   SQL for a migration; needs no database
+  pillion setup orders --config pillion.toml --worker-role orders_app --apply
+
+Run it with an administrator's database URLs, and pillion with those of --role. It keeps what
+exists, so run it again after you edit the file or upgrade pillion.")]
+pub(super) struct Arguments {
+    /// Set up only the databases of these connectors or subscriptions
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Create this login role if it is missing, and grant it what pillion and its commands need
+    #[arg(long, value_name = "NAME")]
+    role: Option<String>,
+    /// Grant this existing role what a service needs to send, schedule and handle events
+    #[arg(long, value_name = "NAME", default_value = "pg_database_owner")]
+    worker_role: String,
+    /// Print only one part of the SQL
+    #[arg(long, value_name = "PART", conflicts_with = "apply")]
+    only: Option<Part>,
+    /// Run the statements and print a summary
+    #[arg(long)]
+    apply: bool,
+    /// Print JSON
+    #[arg(short = 'J', long)]
+    json: bool,
+    #[command(flatten)]
+    configuration: ConfigurationFlags,
+}
+
+impl Arguments {
+    pub(super) fn execute(self) -> Result<()> {
+        process::run(Kind::Tool, self.set_up(self.databases()?))
+    }
+
+    async fn set_up(&self, databases: Vec<Database>) -> Result<()> {
+        let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
+        let (mut stdout, mut documents) = (std::io::stdout(), Vec::new());
+        if self.apply {
+            for database in &databases {
+                database.check(roles).await.with_context(|| database.title())?;
+            }
+        } else if databases.len() > 1 && !self.json && !stdout.is_terminal() {
+            let names = Vec::from_iter(databases.iter().map(Database::title)).join(", ");
+            bail!("each database needs its own SQL. Add --apply, or name one of: {names}");
+        }
+        for database in &databases {
+            let title = database.title();
+            let sql = select(self.only, database.statements(roles).await.context(title.clone())?).join("\n\n") + "\n";
+            let mut text = format!("-- Pillion's setup of the database of {title}.\n\n{sql}");
+            if self.apply {
+                let lines = database.apply(roles).await.map_err(|error| {
+                    anyhow!("{title}: {error:#}\nThe setup stopped there. Fix the above and run this command again.")
+                })?;
+                let state = if lines.iter().any(|line| line == CHECK_SLOT) { "set up" } else { "ready" };
+                text = format!("{title}: {} is {state}\n", escaped(&database.url.to_string()));
+                text.extend(lines.iter().map(|line| format!("  {}\n", escaped(line))));
+            }
+            documents.push(json!({ "names": database.names, "sql": sql, "applied": self.apply }));
+            if !self.json {
+                write!(stdout, "{text}")?;
+            }
+        }
+        if self.json {
+            writeln!(stdout, "{}", json!(documents))?;
+        }
+        Ok(())
+    }
+
+    /// Those with connectors come first, so that the role is created with the right to replicate.
+    fn databases(&self) -> Result<Vec<Database>> {
+        ensure!(!self.configuration.config.is_empty(), "pass --config FILE; `pillion init` writes such a file");
+        let mut layers = self.configuration.command_layers(|_| {});
+        layers.replace_databases(|it| Some(format!("postgresql://{}@{UNSET_HOST}/{}", it.unset?, it.name)));
+        layers.ignore_unset(|key| {
+            let is_brokers = config::keys().iter().any(|it| it.name == key && it.part != config::Part::Connector);
+            !is_brokers || (key == CLUSTER_POSTGRES && self.apply)
+        });
+        let arbiter = layers.value(CLUSTER_POSTGRES).map(str::parse::<PostgresUrl>);
+        let configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
+        let mut all = Vec::new();
+        for connector in configuration.connectors {
+            Database::among(&mut all, &connector.config.postgres, connector.name()).connectors.push(connector.config);
+        }
+        for config in configuration.subscriptions.into_iter().map(|it| it.config) {
+            Database::among(&mut all, &config.postgres, &config.name).subscriptions.push(config);
+        }
+        if let Some(url) = arbiter {
+            Database::among(&mut all, &url.context(CLUSTER_POSTGRES)?, "cluster").is_arbiter = true;
+        }
+        let known = Vec::from_iter(all.iter().flat_map(|database| database.names.clone()));
+        ensure!(self.names.iter().all(|it| known.contains(it)), "unknown name; the file has {}", known.join(", "));
+        all.retain(|database| self.names.is_empty() || self.names.iter().any(|name| database.names.contains(name)));
+        Ok(all)
+    }
+}

@@ -1,0 +1,145 @@
+//! Checks, prints and applies the setup of one database.
+
+use anyhow::{Result, ensure};
+use pillion_cdc::internal::backup::uses_slot;
+use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
+use pillion_cdc::internal::{
+    former_connector, grants, is_from_debezium, outbox_statements, schedule_statements, schedule_table, skipped_rows,
+    split_at_slot,
+};
+use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
+use pillion_console::internal::problems::DatabaseUsers;
+
+use crate::cli::exposure::warn_of_exposure;
+use crate::cli::init::SCHEMA;
+use crate::cli::outbox::{capture_init, init};
+
+/// The host of a URL whose variable is not set. The URL's user is the name of that variable.
+pub(super) const UNSET_HOST: &str = "unset.invalid";
+
+pub(super) struct Database {
+    pub(super) url: PostgresUrl,
+    /// The sections that use it.
+    pub(super) names: Vec<String>,
+    pub(super) connectors: Vec<ConnectorConfig>,
+    pub(super) subscriptions: Vec<SubscriptionConfig>,
+    /// Whether it has a replica set's membership record.
+    pub(super) is_arbiter: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Roles<'a> {
+    pub(super) pillion: Option<&'a str>,
+    pub(super) worker: &'a str,
+}
+
+impl Roles<'_> {
+    fn setup(self, config: &ConnectorConfig) -> Setup {
+        Setup { role: self.pillion.map(str::to_owned), partitions: None, is_polled: !uses_slot(config) }
+    }
+}
+
+impl Database {
+    /// Finds or adds the database of the section `name`.
+    pub(super) fn among<'a>(all: &'a mut Vec<Self>, url: &PostgresUrl, name: &str) -> &'a mut Self {
+        let place = |url: &PostgresUrl| (url.host(), url.port(), url.database().to_owned());
+        let index = all.iter().position(|known| place(&known.url) == place(url)).unwrap_or(all.len());
+        if index == all.len() {
+            let (names, connectors, subscriptions, is_arbiter) = Default::default();
+            all.push(Self { url: url.clone(), names, connectors, subscriptions, is_arbiter });
+        }
+        if !all[index].names.iter().any(|known| known == name) {
+            all[index].names.push(name.to_owned());
+        }
+        &mut all[index]
+    }
+
+    pub(super) fn title(&self) -> String {
+        self.names.join(" and ")
+    }
+
+    /// Fails if applying would fail halfway, skip events, or take a table from the service's migrations.
+    pub(super) async fn check(&self, roles: Roles<'_>) -> Result<()> {
+        self.require_url()?;
+        ensure!(grants::has_role(&self.url, roles.worker).await?, "--worker-role names no existing role; create it");
+        let timers = self.connectors.iter().filter_map(schedule_table);
+        let is_project = timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| it.schema == SCHEMA);
+        for config in &self.connectors {
+            let found = outbox::inspect(config, &roles.setup(config)).await?;
+            let mut refusals = found.refusals;
+            match former_connector(config).await? {
+                Some(refusal) => refusals.push(refusal),
+                None => refusals.extend(skipped_rows(config).await?),
+            }
+            for table in
+                config.tables.iter().filter(|table| is_from_debezium(config) || is_project && table.schema != SCHEMA)
+            {
+                if found.objects.contains(&(format!("table {table}"), false)) {
+                    refusals.push(format!("{table} does not exist. Run the service's migration that creates it first"));
+                }
+            }
+            capture_init::refuse(&refusals, config)?;
+            init::require_none(&found.problems, config)?;
+        }
+        Ok(())
+    }
+
+    /// The statements that can share a transaction, and those that create the slots.
+    pub(super) async fn statements(&self, roles: Roles<'_>) -> Result<(Vec<String>, Vec<String>)> {
+        let (mut migration, mut slots) = (Vec::new(), Vec::new());
+        for config in &self.connectors {
+            let (before, slot) = split_at_slot(if config.capture.is_enabled() {
+                self.require_url()?;
+                let found = outbox::inspect(config, &roles.setup(config)).await?;
+                capture_init::refuse(&found.refusals, config)?;
+                found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+                found.statements
+            } else {
+                outbox_statements(config, &roles.setup(config))
+            });
+            migration.extend([before, schedule_statements(config, roles.pillion)?].concat());
+            slots.extend(slot);
+        }
+        migration.extend(self.grants(roles));
+        migration.extend(self.subscriptions.iter().map(|config| subscription_sql(config, roles)));
+        Ok((migration, slots))
+    }
+
+    /// Returns the lines of a summary.
+    pub(super) async fn apply(&self, roles: Roles<'_>) -> Result<Vec<String>> {
+        let mut lines = Vec::new();
+        for config in &self.connectors {
+            let setup = roles.setup(config);
+            for (object, exists) in outbox::inspect(config, &setup).await?.objects {
+                lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
+            }
+            if config.capture.is_enabled() {
+                capture_init::refuse(&outbox::apply_capture(config, &setup).await?, config)?;
+            } else {
+                lines.extend(init::apply(config, &setup).await?.pop().filter(|last| last == init::CHECK_SLOT));
+            }
+        }
+        grants::apply(&self.url, &self.grants(roles)).await?;
+        for config in &self.subscriptions {
+            subscription::apply(config, &subscription_sql(config, roles)).await?;
+            warn_of_exposure(DatabaseUsers { subscriptions: vec![config], ..DatabaseUsers::default() }).await?;
+            lines.push(format!("set up  table {} and its functions", config.table));
+        }
+        Ok(lines)
+    }
+
+    fn grants(&self, roles: Roles<'_>) -> Vec<String> {
+        let of_pillion = roles.pillion.into_iter().flat_map(|role| grants::of_pillion(role, self.is_arbiter));
+        of_pillion.chain(self.connectors.iter().flat_map(|config| grants::of_service(config, roles.worker))).collect()
+    }
+
+    fn require_url(&self) -> Result<()> {
+        ensure!(self.url.host() != UNSET_HOST, "the environment variable {} is not set; set it", self.url.user());
+        Ok(())
+    }
+}
+
+fn subscription_sql(config: &SubscriptionConfig, roles: Roles<'_>) -> String {
+    subscription::init_sql(&config.table, roles.pillion, Some(roles.worker))
+}

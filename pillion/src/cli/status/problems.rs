@@ -1,0 +1,227 @@
+//! The problems that status and doctor print: the process's own list or, without it, what a command can find out.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use pillion_backup::now_ms;
+use pillion_broker::internal::losses;
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_console::internal::problems::{Problem, Subject, codes, of_empty_directory, of_loss};
+
+use super::condition;
+use super::console::{Overview, is_database};
+use super::look::Look;
+use crate::backups::empty;
+use crate::cli::configured::Configured;
+use crate::cli::text::{counted, escaped, without_library_terms};
+use crate::config::Process;
+use crate::http_exchange;
+
+/// The problems of the process that a configuration describes, for a command that shows them part by part.
+pub(in crate::cli) struct Report {
+    overview: Option<Overview>,
+    problems: Vec<Problem>,
+    /// The process runs, but starts none of its parts on an empty data directory.
+    awaits_restore: bool,
+}
+
+impl Report {
+    /// Uses the console only if it runs one of these parts, or has this data directory.
+    pub(in crate::cli) async fn read(
+        process: &Process,
+        connectors: &[&ConnectorConfig],
+        subscriptions: &[SubscriptionConfig],
+    ) -> Self {
+        let (mut servers, mut security) = Default::default();
+        process.direct(&mut servers, &mut security);
+        let client = connectors.first().map(|it| (&it.bootstrap_servers, &it.security));
+        let client = client.or(subscriptions.first().map(|it| (&it.bootstrap_servers, &it.security)));
+        let (servers, security) = client.unwrap_or((&servers, &security));
+        let overview = condition::overview(process, servers, security).await;
+        let mut report = Self { overview, problems: Vec::new(), awaits_restore: false };
+        let meta = crate::config::read_text(&process.data_directory.join("meta.properties")).unwrap_or_default();
+        let broker = report.overview.as_ref().and_then(|it| it.broker.as_ref());
+        let is_own = broker.is_some_and(|broker| meta.contains(&broker.cluster_id))
+            || connectors.iter().any(|it| report.connector(it).is_some())
+            || subscriptions.iter().any(|it| report.subscription(it).is_some());
+        // A user who may not describe the cluster sees none of its parts.
+        let is_hidden = report.overview.as_ref().is_none_or(|it| it.broker.is_none() && report.is_of_broker());
+        if !is_own {
+            report.overview = None;
+        }
+        report.problems = report.overview.as_ref().map_or_else(|| stored_losses(&process.data_directory), of_console);
+        let empty = if is_own { None } else { empty::reason(&process.data_directory).map(of_empty_directory) };
+        let verdict = if is_hidden { public_verdict(process).await } else { None };
+        report.awaits_restore = empty.is_some() && verdict.is_some();
+        // The empty directory explains the verdict.
+        report.problems.extend(empty.or(verdict));
+        report
+    }
+
+    /// Whether the process has responded.
+    pub(in crate::cli) fn is_complete(&self) -> bool {
+        self.overview.is_some()
+    }
+
+    /// Whether the process has responded, and runs only a broker.
+    pub(in crate::cli) fn is_of_broker(&self) -> bool {
+        self.overview.as_ref().is_some_and(|it| it.connectors.is_empty() && it.subscriptions.is_empty())
+    }
+
+    /// The state and the problems of a connector that the process runs.
+    pub(in crate::cli) fn connector(&self, config: &ConnectorConfig) -> Option<(&str, Vec<Problem>)> {
+        let found = self.overview.as_ref()?.connectors.iter().find(|it| it.is(config))?;
+        Some((&found.state, self.of(&Subject::named("connector", &found.name))))
+    }
+
+    /// The problems of a subscription that the process runs.
+    pub(in crate::cli) fn subscription(&self, config: &SubscriptionConfig) -> Option<Vec<Problem>> {
+        let mut running = self.overview.as_ref()?.subscriptions.iter();
+        let found =
+            running.find(|it| it.table == config.table.to_string() && is_database(&it.database, &config.postgres))?;
+        Some(self.of(&Subject::named("subscription", &found.name)))
+    }
+
+    /// The problems that belong to none of the process's connectors and subscriptions.
+    pub(in crate::cli) fn shared(mut self) -> Vec<Problem> {
+        if let Some(Overview { connectors, subscriptions, .. }) = &self.overview {
+            let connectors = connectors.iter().map(|it| Subject::named("connector", &it.name));
+            for part in connectors.chain(subscriptions.iter().map(|it| Subject::named("subscription", &it.name))) {
+                self.problems.retain(|problem| problem.subject != part);
+            }
+        }
+        self.problems
+    }
+
+    fn of(&self, subject: &Subject) -> Vec<Problem> {
+        self.problems.iter().filter(|problem| problem.subject == *subject).cloned().collect()
+    }
+}
+
+/// Stands in for a list that cannot be read, so that it is not taken for an empty one.
+async fn public_verdict(process: &Process) -> Option<Problem> {
+    let address = process.console.as_ref().or(process.probes.as_ref())?;
+    let is_critical = match http_exchange::get(address, "/problemz", Duration::from_secs(2)).await.ok()?.status {
+        200 => false,
+        503 => true,
+        _ => return None,
+    };
+    let verdict = if is_critical { "is starting or has a critical problem" } else { "has no critical problem" };
+    let hidden = codes::PROBLEMS_HIDDEN.of(&Subject::only("process"), format!("the process at {address} {verdict}"));
+    Some(hidden.critical_if(is_critical))
+}
+
+/// The losses in a data directory, if this machine has it.
+pub(in crate::cli) fn stored_losses(directory: &Path) -> Vec<Problem> {
+    match losses::read(directory) {
+        Ok(losses) => losses.iter().map(|loss| of_loss(loss, now_ms())).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => {
+            vec![codes::STATE_UNKNOWN.of(&Subject::only("broker"), format!("{}: {error}", directory.display()))]
+        }
+    }
+}
+
+/// Everything that `pillion status` reports. `look` is `None` if the cluster does not respond.
+pub(super) async fn all(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
+    let mut problems = match look.and_then(|look| look.console.as_ref()) {
+        Some(console) => of_console(console),
+        None => {
+            let connectors = Vec::from_iter(configured.connectors.iter().map(|(_, config)| config));
+            let report = Report::read(&configured.process, &connectors, &configured.subscriptions).await;
+            match (look, report.is_complete()) {
+                (None, true) => return report.problems,
+                (None, false) if report.awaits_restore => return report.problems,
+                // That process has another cluster.
+                (Some(_), true) => Vec::new(),
+                (_, false) => report.problems,
+            }
+        }
+    };
+    problems.extend(condition::problems(configured, look, may_peek).await);
+    for topic in look.iter().flat_map(|look| &look.topics) {
+        problems.extend(
+            topic.problem.as_ref().map(|it| codes::STATE_UNKNOWN.of(&Subject::named("topic", &topic.name), it)),
+        );
+    }
+    for connector in look.iter().flat_map(|look| &look.connectors) {
+        let error = connector.health.as_ref().map_or_else(Some, |health| health.cluster.as_ref().err());
+        problems.extend(error.map(|it| codes::STATE_UNKNOWN.of(&Subject::named("connector", &connector.name), it)));
+    }
+    problems.sort_by_key(|problem| problem.severity);
+    problems
+}
+
+pub(super) fn write(out: &mut impl Write, problems: &[Problem]) -> io::Result<()> {
+    if !problems.is_empty() {
+        writeln!(out, "\n{}", counted(problems.len(), "problem"))?;
+    }
+    for problem in problems {
+        // An error may end with a list of causes. Other line breaks stay escaped.
+        let text = without_library_terms(&format!("{problem} [{}]", problem.code));
+        writeln!(
+            out,
+            "{:9} {}",
+            problem.severity.name(),
+            Vec::from_iter(text.split("\n  - ").map(escaped)).join("\n  - ")
+        )?;
+    }
+    Ok(())
+}
+
+fn of_console(console: &Overview) -> Vec<Problem> {
+    console.problems.clone().unwrap_or_else(|| of_earlier_release(console))
+}
+
+fn of_earlier_release(console: &Overview) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for it in &console.connectors {
+        let subject = &Subject::named("connector", &it.name);
+        let waiting = it.last_error.as_ref().filter(|_| it.state != "standby");
+        let waiting = waiting.map(|error| codes::CONNECTOR_STALLED.of(subject, error).critical_if(false));
+        problems.extend(it.paused.as_ref().map(|pause| codes::CONNECTOR_FAILED.of(subject, &pause.reason)).or(waiting));
+        problems.extend(
+            it.suspended_since_ms
+                .map(|_| codes::CONNECTOR_PAUSED.of(subject, "it publishes nothing").critical_if(false)),
+        );
+        problems.extend(it.prune_error.as_ref().map(|error| codes::PRUNE_FAILING.of(subject, error)));
+    }
+    let mut add = |code: codes::Code, subject, texts: &[String], is_critical| {
+        problems.extend(texts.iter().map(|text| code.of(&subject, text).critical_if(is_critical)));
+    };
+    for (name, schedule) in console.schedules() {
+        add(codes::TIMERS_STALLED, Subject::named("connector", name), &schedule.problems, false);
+    }
+    for it in &console.subscriptions {
+        let code = if it.state == "delivering" { codes::EVENTS_FAILING } else { codes::SUBSCRIPTION_STALLED };
+        add(code, Subject::named("subscription", &it.name), &it.problems, it.state == "paused");
+    }
+    if let Some(backups) = &console.backups {
+        add(codes::BACKUP_FAILING, Subject::only("backup"), &backups.problems, false);
+    }
+    problems
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn consoles_of_earlier_and_later_releases_are_understood() {
+        let paused = json!({ "reason": "row 1\u{1b}[2J", "sinceMs": 0, "attempts": 1 });
+        let mut overview = json!({ "version": "1", "connectors": [{ "name": "a", "state": "stopped", "published": 0, "paused": paused }] });
+        let shown = |overview| {
+            let mut out = Vec::new();
+            write(&mut out, &of_console(&serde_json::from_value(overview).unwrap())).unwrap();
+            String::from_utf8(out).unwrap()
+        };
+        let text = shown(overview.clone());
+        assert!(text.contains("critical  connector a: failed: row 1") && !text.contains('\u{1b}'), "{text}");
+        overview["problems"] = json!([{ "code": "new", "severity": "warning", "subject": { "kind": "k" }, "summary": "s", "detail": "d", "fix": "F." }]);
+        assert_eq!(shown(overview), "\n1 problem\nwarning   k: s: d. F. [new]\n");
+    }
+}

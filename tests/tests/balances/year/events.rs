@@ -1,0 +1,295 @@
+//! The events of a year. To add one, write its function and give it a line in the table.
+//!
+//! Each strikes the first service, while both services write. The caller waits until events flow again.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{PATIENCE, wait_for};
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use tokio_postgres::Client;
+
+use super::outbox::{migrate, replay_late};
+use super::{RARE_KEYS, RETENTION_MS, Year, checks, command};
+use crate::databases::{count, until_caught_up, until_none, until_some};
+use crate::workload::{KEYS, pause};
+
+/// The key of the deposits that a failover loses.
+pub(super) const LOST_KEY: &str = "lost";
+/// Kept WAL would protect a slot from invalidation.
+const STANDBY: [&str; 1] = ["wal_keep_size=0"];
+const WAITING_SLOT: &str = "pg_replication_slots WHERE temporary AND confirmed_flush_lsn IS NULL";
+
+macro_rules! events {
+    ($($name:ident => $function:ident,)*) => {
+        #[derive(Debug, Clone, Copy)]
+        pub(super) enum Event { $($name),* }
+
+        impl Event {
+            const ALL: &[Self] = &[$(Self::$name),*];
+
+            pub(super) async fn occur(self, year: &mut Year) -> Result<()> {
+                match self { $(Self::$name => $function(year).await),* }
+            }
+        }
+    };
+}
+
+events! {
+    EmptyPartitions => empty_partitions,
+    DropSlot => drop_slot,
+    InvalidateSlot => invalidate_slot,
+    Promote => promote,
+    LoseCommit => lose_commit,
+    Upgrade => upgrade,
+    RestoreDump => restore_dump,
+    RestoreBroker => restore_broker,
+    LoseVolume => lose_volume,
+    ReplayLate => replay_late,
+    MigrateOutbox => migrate,
+    LongTransactions => long_transactions,
+    KillRecovery => kill_recovery,
+}
+
+impl Event {
+    /// Every event once, unless `EVENTS` names others. Most of them follow the emptying of partitions.
+    pub(super) fn draw(random: &mut StdRng) -> Result<Vec<Self>> {
+        if let Some(names) = crate::variable("EVENTS") {
+            let find = |name| Self::ALL.iter().copied().find(|event| format!("{event:?}") == name);
+            let events: Option<_> = names.split(',').map(find).collect();
+            return events.with_context(|| format!("EVENTS must be among {:?}", Self::ALL));
+        }
+        let mut events = Self::ALL.to_vec();
+        events[1..].shuffle(random);
+        events.swap(0, 3);
+        Ok(events)
+    }
+}
+
+async fn empty_partitions(year: &mut Year) -> Result<()> {
+    let deadline = Instant::now() + 2 * PATIENCE;
+    while !checks::read_topics(year).await? {
+        ensure!(Instant::now() < deadline, "retention has emptied no partition");
+        pause(5000).await;
+    }
+    Ok(())
+}
+
+async fn drop_slot(year: &mut Year) -> Result<()> {
+    open_gap_without_slot(year).await?;
+    year.services[0].reconnect();
+    maybe_interrupt(year).await
+}
+
+/// This also invalidates the backups' copies of the slot.
+async fn invalidate_slot(year: &mut Year) -> Result<()> {
+    open_gap(year).await?;
+    let service = &year.services[0];
+    service.execute("ALTER SYSTEM SET max_slot_wal_keep_size = 0").await?;
+    wait_for("the slots to be invalidated", || async {
+        service.execute("SELECT pg_reload_conf(), pg_switch_wal(); CHECKPOINT").await?;
+        Ok((count(&service.database, "pg_replication_slots WHERE wal_status <> 'lost'").await? == 0).then_some(()))
+    })
+    .await?;
+    service.execute("ALTER SYSTEM RESET max_slot_wal_keep_size").await?;
+    service.execute("SELECT pg_reload_conf()").await?;
+    service.reconnect();
+    maybe_interrupt(year).await
+}
+
+/// A switchover to a standby that has every commit, and no slot.
+async fn promote(year: &mut Year) -> Result<()> {
+    let standby = year.services[0].database.standby("standby", &STANDBY).await?;
+    if year.random.random() {
+        open_gap(year).await?;
+    }
+    year.services[0].database.stop().await?;
+    standby.promote().await?;
+    year.services[0].replace_database(standby);
+    maybe_interrupt(year).await
+}
+
+/// A failover loses one published deposit, and some effects of the other service's events.
+async fn lose_commit(year: &mut Year) -> Result<()> {
+    // After such a failover, pillion compares the rows of the last two minutes or since the last recovery. The topics of
+    // this short year reach back only one minute.
+    drop_slot(year).await?;
+    year.until_caught_up().await?;
+    let [service, other] = &mut year.services;
+    service.stop_senders().await?;
+    let mut standby = service.database.standby("standby", &STANDBY).await?;
+    standby.catch_up_with(&service.database).await?;
+    standby.stop().await?;
+    let id = service.database.connect().await?.query_one("SELECT deposit($1, 1)", &[&LOST_KEY]).await?.get(0);
+    service.lost.push(id);
+    until_some(&other.database, &format!("effects WHERE id = '{id}'")).await?;
+    until_caught_up(&other.database, &service.database).await?;
+    service.database.stop_immediately().await?;
+    standby.restart().await?;
+    standby.promote().await?;
+    service.replace_database(standby);
+    service.start_senders(&mut year.random);
+    maybe_interrupt(year).await
+}
+
+async fn upgrade(year: &mut Year) -> Result<()> {
+    extend_retention(year).await?;
+    open_gap(year).await?;
+    let upgraded = year.services[0].database.upgrade().await?;
+    year.services[0].replace_database(upgraded);
+    maybe_interrupt(year).await?;
+    reset_retention(year).await
+}
+
+async fn restore_dump(year: &mut Year) -> Result<()> {
+    open_gap(year).await?;
+    let service = &mut year.services[0];
+    service.disconnect_clients().await?;
+    service.replace_database(service.database.restore_dump().await?);
+    maybe_interrupt(year).await
+}
+
+/// The volume is lost, and the restored backup is one for which PostgreSQL no longer retains WAL.
+async fn restore_broker(year: &mut Year) -> Result<()> {
+    extend_retention(year).await?;
+    let records = year.services.each_ref().map(|service| service.records.clone());
+    let back_up = command(&year.folder, "backup now --json --data-dir data");
+    let older = back_up.json().await?;
+    write_rare_key(year).await?;
+    // The backup may also precede a recovery.
+    match year.random.random_range(0..3) {
+        0 => drop_slot(year).await?,
+        1 => promote(year).await?,
+        _ => {}
+    }
+    for _ in 0..2 {
+        year.until_caught_up().await?;
+        back_up.succeed().await?;
+    }
+    year.pillion.kill().await?;
+    std::fs::remove_dir_all(year.folder.path().join("data"))?;
+    let (history, number) = (older["history"].as_str().context("the backup has no history")?, &older["number"]);
+    command(&year.folder, &format!("restore --data-dir data --history {history} --backup {number}")).succeed().await?;
+    for (service, records) in year.services.iter_mut().zip(records) {
+        // The later events must be published again.
+        service.records = records;
+        until_none(&service.database, "pg_replication_slots WHERE active").await?;
+    }
+    year.pillion.restart_with(&["--resume-after-restore"])?;
+    maybe_interrupt(year).await?;
+    reset_retention(year).await
+}
+
+/// The volume is lost twice, and pillion is merely started again.
+async fn lose_volume(year: &mut Year) -> Result<()> {
+    extend_retention(year).await?;
+    // The records that have been noted must keep their offsets.
+    command(&year.folder, "backup now --data-dir data").succeed().await?;
+    for _ in 0..2 {
+        write_rare_key(year).await?;
+        until_caught_up(&year.services[0].database, &year.services[1].database).await?;
+        year.pillion.kill().await?;
+        std::fs::remove_dir_all(year.folder.path().join("data"))?;
+        year.pillion.restart()?;
+    }
+    reset_retention(year).await
+}
+
+/// Both are older than published events. One commits in the gap, and the other while the recovery waits for it.
+async fn long_transactions(year: &mut Year) -> Result<()> {
+    let (first, second) = (begin(year, "long1").await?, begin(year, "long2").await?);
+    // The connector samples its horizon every five seconds.
+    pause(6000).await;
+    open_gap_without_slot(year).await?;
+    first.batch_execute("SELECT deposit('0', 2); COMMIT").await?;
+    year.services[0].reconnect();
+    until_some(&year.services[0].database, WAITING_SLOT).await?;
+    Ok(second.batch_execute("SAVEPOINT s; SELECT deposit('0', 3); COMMIT").await?)
+}
+
+/// Kills pillion while a recovery waits for its slot, and then twice at some time after it has got one.
+async fn kill_recovery(year: &mut Year) -> Result<()> {
+    for is_waiting in [true, false, false] {
+        open_gap_without_slot(year).await?;
+        let blocker = begin(year, "long1").await?;
+        year.services[0].reconnect();
+        until_some(&year.services[0].database, WAITING_SLOT).await?;
+        // On a busy machine, records could otherwise expire before they are noted.
+        checks::read_topics(year).await?;
+        if is_waiting {
+            year.pillion.kill().await?;
+            blocker.batch_execute("COMMIT").await?;
+        } else {
+            blocker.batch_execute("COMMIT").await?;
+            until_none(&year.services[0].database, WAITING_SLOT).await?;
+            pause(year.random.random_range(0..200)).await;
+            year.pillion.kill().await?;
+        }
+        year.pillion.restart()?;
+    }
+    Ok(())
+}
+
+/// In half of the cases, kills pillion or PostgreSQL during the coming recovery, or just after it.
+async fn maybe_interrupt(year: &mut Year) -> Result<()> {
+    if year.random.random() {
+        return Ok(());
+    }
+    wait_for("a recovery", || async {
+        pause(30).await;
+        Ok((year.count_recoveries() > year.recoveries).then_some(()))
+    })
+    .await?;
+    pause(year.random.random_range(0..500)).await;
+    if year.random.random() {
+        year.pillion.kill().await?;
+        return year.pillion.restart();
+    }
+    year.services[0].database.stop_immediately().await?;
+    year.services[0].database.restart().await
+}
+
+/// On a busy machine, a slow event could otherwise last until unread records expire.
+async fn extend_retention(year: &Year) -> Result<()> {
+    set_retention(year, 10 * RETENTION_MS).await
+}
+
+async fn reset_retention(year: &mut Year) -> Result<()> {
+    year.until_caught_up().await?;
+    set_retention(year, RETENTION_MS).await
+}
+
+async fn set_retention(year: &Year, milliseconds: u64) -> Result<()> {
+    for service in &year.services {
+        year.client(&format!("topic alter {} --set retention.ms={milliseconds}", service.name)).succeed().await?;
+    }
+    Ok(())
+}
+
+/// Disconnects pillion, and commits events that it has not seen.
+async fn open_gap(year: &mut Year) -> Result<()> {
+    year.services[0].disconnect_pillion().await?;
+    year.services[0].execute(&format!("SELECT deposit((n % {KEYS})::text, n) FROM generate_series(1, 24) n")).await?;
+    write_rare_key(year).await?;
+    pause(year.random.random_range(0..1000)).await;
+    Ok(())
+}
+
+async fn open_gap_without_slot(year: &mut Year) -> Result<()> {
+    open_gap(year).await?;
+    let slot = format!("pg_replication_slots WHERE slot_name = '{}'", year.services[0].name);
+    year.services[0].execute(&format!("SELECT pg_drop_replication_slot(slot_name) FROM {slot}")).await
+}
+
+/// Its partition may be empty.
+async fn write_rare_key(year: &mut Year) -> Result<()> {
+    year.services[0].execute(&format!("SELECT deposit('rare{}', 1)", year.random.random_range(1..=RARE_KEYS))).await
+}
+
+async fn begin(year: &Year, key: &str) -> Result<Client> {
+    let client = year.services[0].database.connect().await?;
+    client.batch_execute(&format!("BEGIN; SELECT deposit('{key}', 1)")).await?;
+    Ok(client)
+}

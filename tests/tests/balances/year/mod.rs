@@ -1,0 +1,165 @@
+//! One deployment's year in minutes: two services exchange events through one `pillion run`, and nobody repairs anything.
+//!
+//! A seed orders the [`events`] and chooses the service that each one strikes. `EVENTS=DropSlot,Upgrade` plays exactly
+//! those. `JOBS` seeds run at a time. [`checks`] has the conditions for passing.
+
+mod checks;
+mod events;
+mod outbox;
+mod service;
+
+use std::sync::Mutex;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use pillion_test_kit::Pillion;
+use pillion_test_postgres::HeldPort;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tempfile::TempDir;
+
+use crate::databases::until_caught_up;
+use crate::deployment::{Node, chosen};
+use crate::workload::pause;
+use events::Event;
+use service::Service;
+
+const RETENTION_MS: u64 = 60_000;
+/// There are more partitions than busy keys, so some become empty.
+const SETTINGS: &str = "on.gap = 'recover'
+    on.error = 'dead-letter'
+    backup.url = 'backups'
+    backup.restore = 'if-empty'
+    backup.interval.ms = 5000
+    log.roll.ms = 10000
+    log.retention.check.interval.ms = 1000
+    topic.creation.default.partitions = 12
+    ";
+/// The keys that get a deposit at the start, and seldom again.
+const RARE_KEYS: u32 = 50;
+const LOG_LINES_SHOWN: usize = 25;
+
+struct Year {
+    /// An event strikes the first one.
+    services: [Service; 2],
+    pillion: Node,
+    /// The number of recoveries that had begun when events last flowed.
+    recoveries: usize,
+    seed: u64,
+    random: StdRng,
+    listener: HeldPort,
+    folder: TempDir,
+}
+
+#[test]
+fn every_event_takes_effect_once_and_in_order_without_a_repair() -> Result<()> {
+    let jobs = crate::variable("JOBS").map_or(Ok(1), |jobs| jobs.parse()).context("JOBS must be a number")?;
+    let (seeds, failures) = (Mutex::new(crate::seeds()?), Mutex::new(Vec::new()));
+    // Servers end with the thread that started them, so each job has a thread of its own.
+    std::thread::scope(|scope| {
+        for _ in 0..usize::max(jobs, 1) {
+            scope.spawn(|| {
+                for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
+                    // The worker thread keeps the clients and proxies running while an event blocks this one.
+                    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+                    if let Err(error) = runtime.unwrap().block_on(run(seed)) {
+                        failures.lock().unwrap().push(format!("SEEDS={seed} failed: {error:#}"));
+                    }
+                }
+            });
+        }
+    });
+    let failures = failures.into_inner()?;
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+async fn run(seed: u64) -> Result<()> {
+    let mut year = Year::start(seed).await?;
+    let played = year.play().await;
+    // A client's error or an exit explains a stall better than the timeout does.
+    let outcomes =
+        [year.services[0].stop().await, year.services[1].stop().await, year.pillion.ensure_running(), played];
+    let causes = Vec::from_iter(outcomes.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")));
+    if causes.is_empty() {
+        println!("seed {seed} passed");
+        return Ok(());
+    }
+    let (causes, log) = (causes.join("; "), year.pillion.log());
+    let (_, path) = tempfile::NamedTempFile::with_prefix(format!("pillion-year-{seed}-"))?.keep()?;
+    std::fs::write(&path, &log)?;
+    let tail = Vec::from_iter(log.lines().skip(log.lines().count().saturating_sub(LOG_LINES_SHOWN)));
+    println!("seed {seed} failed: {causes}\nThe log, {}, ends with:\n{}", path.display(), tail.join("\n"));
+    bail!(causes)
+}
+
+impl Year {
+    async fn start(seed: u64) -> Result<Self> {
+        let (mut random, listener, folder) = (StdRng::seed_from_u64(seed), HeldPort::any()?, tempfile::tempdir()?);
+        // One service's rows are pruned before their records expire, and the other's afterwards.
+        let mut services = [Service::create("orders", 50_000).await?, Service::create("billing", 80_000).await?];
+        let sections = [0, 1].map(|at| services[at].sections(&services[1 - at])).concat();
+        let address = listener.address();
+        let settings =
+            format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {RETENTION_MS}\n{SETTINGS}{sections}");
+        std::fs::write(folder.path().join("pillion.toml"), settings)?;
+        for service in &mut services {
+            command(&folder, "outbox init --scheduled --apply --connector").arg(service.name).succeed().await?;
+            command(&folder, "subscription init --apply").arg(service.name).succeed().await?;
+            service.start(&mut random).await?;
+            service.execute(&format!("SELECT deposit('rare' || n, n) FROM generate_series(1, {RARE_KEYS}) n")).await?;
+        }
+        let run = Pillion::server("run --config pillion.toml").current_dir(folder.path()).listen(address).data("data");
+        Ok(Self { services, pillion: Node::start(run)?, recoveries: 0, seed, random, listener, folder })
+    }
+
+    async fn play(&mut self) -> Result<()> {
+        let (events, started) = (Event::draw(&mut self.random)?, Instant::now());
+        self.until_caught_up().await?;
+        self.until_anchored().await?;
+        for event in events {
+            if self.random.random() {
+                self.services.reverse();
+            }
+            pause(self.random.random_range(0..3000)).await;
+            let step = format!("{event:?} in {}", self.services[0].name);
+            println!("seed {}, {:.1?}: {step}", self.seed, started.elapsed());
+            event.occur(self).await.with_context(|| format!("during {step}"))?;
+            self.until_caught_up().await.with_context(|| format!("after {step}"))?;
+        }
+        let effects = checks::histories(self).await?;
+        println!("seed {}, {:.1?}: {effects} effects are correct", self.seed, started.elapsed());
+        checks::problems(self).await
+    }
+
+    /// Waits until events flow in both directions, and notes the topics' records before they expire.
+    async fn until_caught_up(&mut self) -> Result<()> {
+        let [one, other] = self.services.each_ref().map(|service| &service.database);
+        tokio::try_join!(until_caught_up(one, other), until_caught_up(other, one))?;
+        self.recoveries = self.count_recoveries();
+        checks::read_topics(self).await.map(drop)
+    }
+
+    /// A connector can recover only after it has stored its first horizon, which takes a few seconds under load.
+    async fn until_anchored(&self) -> Result<()> {
+        for Service { name, database, .. } in &self.services {
+            let query = "SELECT system_identifier FROM pg_control_system()";
+            let system: i64 = database.connect().await?.query_one(query, &[]).await?.get(0);
+            let consume = self.client("consume --read-committed --header anchor --count 1 -f %o");
+            consume.arg(format!("__pillion-progress-{system}-{name}")).succeed().await?;
+        }
+        Ok(())
+    }
+
+    fn count_recoveries(&self) -> usize {
+        self.pillion.log().matches("recovering from the outbox table").count()
+    }
+
+    fn client(&self, line: &str) -> Pillion {
+        chosen(Pillion::new(line)).args(["--timeout", "60s", "--bootstrap", &self.listener.address().to_string()])
+    }
+}
+
+fn command(folder: &TempDir, line: &str) -> Pillion {
+    chosen(Pillion::new(line)).envs([("PILLION_CONFIG", "pillion.toml")]).current_dir(folder.path())
+}

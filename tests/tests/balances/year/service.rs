@@ -1,0 +1,118 @@
+//! A service with its own database. It sends deposits and timers, and handles those of the other service.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use pillion_test_postgres::Server;
+use pillion_tests::proxy::Proxy;
+use rand::rngs::StdRng;
+use uuid::Uuid;
+
+use crate::databases::{SETTINGS, address, until_none};
+use crate::history::Event;
+use crate::workload::{Clients, Role};
+
+const SENDERS: [Role; 3] = [Role::Depositor, Role::Depositor, Role::Scheduler];
+
+pub(super) struct Service {
+    /// It also names the connector, the slot, the topic and the subscription.
+    pub(super) name: &'static str,
+    /// `outbox.retention.ms`.
+    pub(super) retention_ms: u64,
+    pub(super) database: Server,
+    /// The records that its topic has had, by partition and offset.
+    pub(super) records: BTreeMap<(u32, u64), Event>,
+    /// The published deposits that PostgreSQL has lost.
+    pub(super) lost: Vec<Uuid>,
+    /// The stable addresses are separate, so that the service can write while pillion is disconnected.
+    for_pillion: Proxy,
+    for_clients: Proxy,
+    senders: Clients,
+    workers: Clients,
+}
+
+impl Service {
+    pub(super) async fn create(name: &'static str, retention_ms: u64) -> Result<Self> {
+        let database = Server::start_with(&SETTINGS).await?;
+        let (for_pillion, for_clients) = (Proxy::raw(address(&database)).await?, Proxy::raw(address(&database)).await?);
+        let (records, lost, senders, workers) = Default::default();
+        Ok(Self { name, retention_ms, database, records, lost, for_pillion, for_clients, senders, workers })
+    }
+
+    /// Its sections of pillion's configuration.
+    pub(super) fn sections(&self, other: &Self) -> String {
+        let (name, other, url) = (self.name, other.name, url(&self.for_pillion));
+        let retention_ms = self.retention_ms;
+        format!(
+            "[connector.{name}]
+            postgres.url = '{url}'
+            slot.name = '{name}'
+            route.topic.replacement = '{name}'
+            outbox.retention.ms = {retention_ms}
+            schedule.table = 'public.scheduled_events'
+            [subscription.{name}]
+            postgres.url = '{url}'
+            topics = '{other}'
+            "
+        )
+    }
+
+    /// Creates the service's own tables, and starts its clients.
+    pub(super) async fn start(&mut self, random: &mut StdRng) -> Result<()> {
+        for script in [include_str!("../sender.sql"), include_str!("../receiver.sql"), include_str!("service.sql")] {
+            self.execute(script).await?;
+        }
+        self.workers = Clients::paced(&url(&self.for_clients), &[Role::Worker; 2], 400, random);
+        self.start_senders(random);
+        Ok(())
+    }
+
+    pub(super) fn start_senders(&mut self, random: &mut StdRng) {
+        self.senders = Clients::paced(&url(&self.for_clients), &SENDERS, 400, random);
+    }
+
+    /// Returns once nothing more enters the outbox.
+    pub(super) async fn stop_senders(&mut self) -> Result<()> {
+        self.senders.kill().await?;
+        self.disconnect_clients().await?;
+        self.for_clients.set_open(true);
+        until_none(&self.database, "scheduled_events").await
+    }
+
+    /// Returns the error of any client.
+    pub(super) async fn stop(&mut self) -> Result<()> {
+        self.senders.kill().await.and(self.workers.kill().await)
+    }
+
+    pub(super) async fn execute(&self, statements: &str) -> Result<()> {
+        Ok(self.database.connect().await?.batch_execute(statements).await?)
+    }
+
+    pub(super) async fn disconnect_pillion(&self) -> Result<()> {
+        self.for_pillion.set_open(false);
+        until_none(&self.database, "pg_stat_activity WHERE application_name LIKE 'pillion%'").await?;
+        until_none(&self.database, "pg_replication_slots WHERE active AND slot_type = 'logical'").await
+    }
+
+    pub(super) async fn disconnect_clients(&self) -> Result<()> {
+        self.for_clients.set_open(false);
+        until_none(&self.database, "pg_stat_activity WHERE application_name = 'service'").await
+    }
+
+    pub(super) fn reconnect(&self) {
+        self.for_clients.set_open(true);
+        self.for_pillion.set_open(true);
+    }
+
+    /// Puts another server behind the same addresses.
+    pub(super) fn replace_database(&mut self, database: Server) {
+        self.for_clients.redirect(address(&database));
+        self.for_pillion.redirect(address(&database));
+        self.database = database;
+        self.reconnect();
+    }
+}
+
+fn url(proxy: &Proxy) -> String {
+    format!("postgresql://postgres@{}/postgres", proxy.address())
+}

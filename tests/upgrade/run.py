@@ -1,0 +1,249 @@
+"""Replaces an earlier release with this build under load, on one node and on a replica set, and takes no other step.
+
+The configuration file and the restricted database roles are those that the earlier release, 0.2.0 or later, set up.
+"""
+
+import argparse
+import json
+import os
+import sys
+import time
+import urllib.request
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+sys.dont_write_bytecode = True
+sys.path += [str(Path(__file__).resolve().parent.parent / name) for name in ("peers", "outgrow")]
+
+from harness import Failed, Postgres, Program, free_ports, pillion_broker, run, scratch_folder, wait_for
+from service import FAILING_KEY, TOPICS, Event, Service, compare
+
+SETTINGS = """\
+postgres.url = "{url}"
+schedule.table = "scheduled_events"
+on.error = "dead-letter"
+on.failure = "pause"
+backup.url = "{folder}/backups"
+backup.interval.ms = 5000
+num.partitions = 2
+offsets.topic.num.partitions = 2
+transaction.state.log.num.partitions = 2
+log.min.free.bytes = 0
+{more}
+[subscription.billing]
+topics = {topics}
+"""
+# Only the replica set prunes, so that both kinds of dead-letter topic are upgraded: with and without a retention.
+REPLICA_SET = """\
+cluster.postgres = "{url}"
+outbox.retention.ms = 604800000
+# A busy machine must not cause elections.
+cluster.session.timeout.ms = 10000
+replica.lag.time.max.ms = 10000
+"""
+BAD_ROW = """
+INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order line', 'bad', 'Added', '{"number": 1}')
+"""
+
+
+class Node:
+    """One `pillion run`. It has a second file with its directory and addresses."""
+
+    def __init__(self, folder: Path, node_id: int, ports: list[int], is_member: bool) -> None:
+        self.node_id, self.log = node_id, folder / f"node{node_id}.log"
+        self.address, self.console, peer = (f"127.0.0.1:{port}" for port in ports)
+        own = {"node.id": node_id, "log.dirs": f"{folder}/node{node_id}", "ui.listen": self.console}
+        own |= {"listeners": f"PLAINTEXT://{self.address}"} | ({"cluster.listener": peer} if is_member else {})
+        file = folder / f"node{node_id}.toml"
+        file.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in own.items()))
+        self.flags = [f"--config={folder}/pillion.toml", f"--config={file}"]
+
+    def start(self, program: str) -> None:
+        self.program = program
+        self.process = Program(f"node {self.node_id}", [program, "run", *self.flags], self.log)
+
+    def stop(self) -> None:
+        if code := self.process.stop():
+            raise Failed(f"node {self.node_id} stopped with {code}")
+
+    def command(self, line: str, *more: str) -> str:
+        return run([self.program, *line.split(), *self.flags, *more], {"PILLION_BOOTSTRAP": self.address})
+
+    def get(self, path: str) -> bytes | None:
+        """The console's response, if its status is 200."""
+        self.process.check()
+        try:
+            with urllib.request.urlopen(f"http://{self.console}{path}", timeout=10) as response:
+                return response.read()
+        except OSError:
+            return None
+
+    def wait_until_ready(self) -> None:
+        wait_for(f"node {self.node_id} to be ready", lambda: self.get("/readyz?part=broker") is not None)
+
+
+class Upgrade:
+    """Sets up the earlier release, and starts it with the service."""
+
+    def __init__(self, before: str, size: int, folder: Path, processes: ExitStack) -> None:
+        self.folder, self.postgres = folder, Postgres(folder)
+        processes.callback(self.postgres.stop)
+        ports = free_ports(3 * size)
+        self.nodes = [Node(folder, number + 1, ports[number::size], size > 1) for number in range(size)]
+        self._set_up(before)
+        for node in self.nodes:
+            node.start(before)
+            processes.callback(lambda node=node: node.process.kill())
+        for node in self.nodes:
+            node.wait_until_ready()
+        bootstrap = ",".join(node.address for node in self.nodes)
+        for topic in TOPICS:
+            run([before, "topic", "create", topic, "--partitions=2", f"--bootstrap={bootstrap}"])
+        self.service = Service(self.postgres, self._url("worker"), bootstrap)
+        processes.callback(self.service.close)
+
+    def _url(self, role: str) -> str:
+        return self.postgres.url.replace("postgres@", f"{role}@")
+
+    def _set_up(self, before: str) -> None:
+        url, is_set = self._url("relay"), len(self.nodes) > 1
+        more = REPLICA_SET.format(url=url) if is_set else ""
+        settings = SETTINGS.format(url=url, folder=self.folder, more=more, topics=json.dumps(TOPICS))
+        (self.folder / "pillion.toml").write_text(settings)
+        self.postgres.query("DROP TABLE outbox; CREATE ROLE worker LOGIN")
+        for line in ("outbox init --scheduled", "subscription init billing --worker-role=worker"):
+            flags = [*self.nodes[0].flags, f"--postgres={self.postgres.url}", "--role=relay", "--apply"]
+            run([before, *line.split(), *flags])
+        self.postgres.query("ALTER TABLE outbox ALTER id SET DEFAULT gen_random_uuid()")
+        if is_set:
+            self.postgres.query("GRANT CREATE ON SCHEMA public TO relay")
+
+    def leader(self) -> Node:
+        def leads(node: Node) -> bool:
+            return json.loads(node.get("/api/replica-set") or "{}").get("replicaSet", {}).get("role") == "leader"
+
+        if len(self.nodes) == 1:
+            return self.nodes[0]
+        return wait_for("a leader", lambda: next(filter(leads, self.nodes), None))
+
+    def backups(self) -> list[dict[str, Any]]:
+        return json.loads(self.nodes[0].command("backup list --json"))
+
+    def open_letters(self) -> list[dict[str, Any]]:
+        return list(map(json.loads, self.leader().command("dead-letter list --state=open --json").splitlines()))
+
+    def wait_for_traffic(self) -> None:
+        """Waits until both receivers have events and timers that did not exist at the call."""
+        earlier = {row[0] for row in self.postgres.query("SELECT id FROM outbox")}
+
+        def has_new(events: list[Event]) -> bool:
+            kinds = [event.key.startswith("timer") for event in events if event.id not in earlier]
+            return min(kinds.count(True), kinds.count(False)) >= 10
+
+        wait_for("new events", lambda: has_new(self.service.consumed()) and has_new(self.service.handled()))
+
+    def prepare(self) -> None:
+        """Leaves an open letter, events that wait for a failing one, and a backup."""
+        self.postgres.query(BAD_ROW)
+        self.wait_for_traffic()
+        waiting = "SELECT 1 FROM received_events WHERE key = '{}' HAVING count(*) > 1 AND max(attempts) > 0"
+        wait_for("waiting events", lambda: self.postgres.query(waiting.format(FAILING_KEY)))
+        self.letters = wait_for("the dead letter", self.open_letters)
+        self.backed_up = self.service.consumed()
+        self.backup = json.loads(self.leader().command("backup now --json"))["number"]
+
+    def replace(self, program: str) -> None:
+        """Follows UPGRADING.md: one node at a time, and the leader last."""
+        leader = self.leader()
+        for node in sorted(self.nodes, key=lambda node: node is leader):
+            node.stop()
+            self._wait_for_writes()
+            node.start(program)
+            node.wait_until_ready()
+            self.wait_for_traffic()
+        self.replaced_ms = time.time() * 1000
+
+    def _wait_for_writes(self) -> None:
+        [[count]] = self.postgres.query("SELECT count(*) FROM outbox")
+        more = f"SELECT 1 FROM outbox HAVING count(*) > {count} + 20"
+        wait_for("rows while the node is down", lambda: self.postgres.query(more))
+
+    def check_problems(self) -> None:
+        for node in self.nodes:
+            reports = [*json.loads(node.command("doctor --json")), json.loads(node.command("status --json"))]
+            problems = [problem for report in reports for problem in report["problemDetails"]]
+            if any(problem["severity"] == "critical" for problem in problems) or node.get("/problemz") is None:
+                raise Failed(f"node {node.node_id} has a critical problem: {problems}")
+            print(f"  node {node.node_id} warns of {sorted({problem['code'] for problem in problems})}")
+
+    def check_letter(self) -> None:
+        letters = self.open_letters()
+        if len(letters) != 1 or any(letters[0].get(field) != value for field, value in self.letters[0].items()):
+            raise Failed(f"the open letters are {letters} instead of {self.letters}")
+        self.leader().command("dead-letter replay --all --column=aggregatetype=order")
+        if letters := self.open_letters():
+            raise Failed(f"the replay has left {letters}")
+
+    def check_events(self) -> None:
+        self.service.accepts_all = True
+        self.leader().command(f"subscription retry billing --key={FAILING_KEY}")
+        expected = self.service.finish_writing()
+        # An event that is repeated late arrives before these, which are the last in every partition.
+        last = "INSERT INTO outbox (aggregatetype, aggregateid, type) SELECT kind, kind || n, 'Last' "
+        last += "FROM unnest('{order,payment,timer}'::text[]) kind, generate_series(1, 8) n RETURNING aggregateid, id"
+        expected += [Event(*row) for row in self.postgres.query(last)[:-1]]
+        for name, received in (("the consumer", self.service.consumed), ("the worker", self.service.handled)):
+            wait_for(f"{name} to have every event", lambda received=received: set(expected) <= set(received()))
+            compare(name, received(), expected)
+        if early := self.postgres.query("SELECT key FROM timers JOIN handled USING (key) WHERE handled_at < due"):
+            raise Failed(f"timers fired early: {early}")
+        self.leader().command("outbox audit --since=all")
+        timers = sum(event.key.startswith("timer-") for event in expected)
+        print(f"  {len(expected)} events, including {timers} timers, arrived once and in order")
+
+    def check_backups(self) -> None:
+        wait_for("a periodic backup", lambda: any(one["timeMs"] > self.replaced_ms for one in self.backups()), pause=1)
+        if len({backup["history"] for backup in self.backups()}) != 1:
+            raise Failed(f"the upgrade began another history: {self.backups()}")
+        node, rehearsal = self.nodes[0], self.folder / "rehearsal"
+        node.command("backup verify --all")
+        rehearsal.mkdir()
+        node.command(f"restore --backup={self.backup}", f"--data-dir={rehearsal}/data")
+        with pillion_broker(node.program, rehearsal, {"ui.listen": "none"}) as broker:
+            read = [node.program, "consume", f"--bootstrap={broker.address}", "--read-committed", "--exit-at-end"]
+            records = [json.loads(line) for topic in TOPICS for line in run([*read, topic, "--json"]).splitlines()]
+        restored = [Event(record["key"], header(record, "id")) for record in records]
+        if missing := set(self.backed_up) - set(restored):
+            raise Failed(f"the backup from before the upgrade lacks {missing}")
+        compare("the backup", restored, [event for event in self.service.consumed() if event in restored])
+        print(f"  backups continue, and one from before the upgrade restores {len(restored)} events")
+
+
+def header(record: dict[str, Any], name: str) -> str:
+    return next(one["value"] for one in record["headers"] if one["key"] == name)
+
+
+def main() -> None:
+    sizes = {"node": 1, "replica-set": 3}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("pillion", type=os.path.abspath, help="the program")
+    parser.add_argument("--before", type=os.path.abspath, required=True, help="the earlier release's program")
+    parser.add_argument("--only", choices=sizes)
+    options = parser.parse_args()
+    for name in [options.only] if options.only else sizes:
+        print(f"{name}:", flush=True)
+        with scratch_folder() as folder, ExitStack() as processes:
+            upgrade = Upgrade(options.before, sizes[name], folder, processes)
+            upgrade.prepare()
+            upgrade.replace(options.pillion)
+            upgrade.check_problems()
+            upgrade.check_letter()
+            upgrade.check_events()
+            upgrade.check_backups()
+            upgrade.check_problems()
+    print("passed")
+
+
+if __name__ == "__main__":
+    main()
