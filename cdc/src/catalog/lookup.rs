@@ -17,7 +17,8 @@ use crate::postgres::{Client, ControlError, TableName};
 /// gives a row a new `xmin`. `$1` are the tables, `$2` all members, and `$3` is the publication. They
 /// are unnested because `= any` would parse their text again for each row.
 ///
-/// The periodic check compares this checksum, so hundreds of tables are read again only after a change.
+/// The periodic check compares this checksum, so hundreds of tables are read again only after a change. It includes the
+/// list of members, because one that was created during a reload and then dropped leaves the catalog rows as they were.
 const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::text,
         pg_snapshot_xmin(pg_current_snapshot())::text::int8
     from (
@@ -30,6 +31,7 @@ const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::te
         union all select oid || 'd' || xmin from pg_attrdef where adrelid in (select unnest($1::oid[]))
         union all select oid || 'e' || xmin from pg_enum
         union all select oid || 'p' || xmin from pg_publication where pubname = $3
+        union all select unnest($2::oid[]) || 'm'
         union all select objid || 'r' from pg_depend where refclassid = 'pg_publication'::regclass
     ) rows (version)";
 

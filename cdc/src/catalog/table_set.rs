@@ -84,7 +84,13 @@ impl TableSet {
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
         let storage = storage::load(client, &tables, source).await?;
-        tables.retain(|table| storage.contains_key(&table.root().oid));
+        // A partition that was dropped meanwhile is in no fingerprint, so its changes must not find it among the members.
+        let stored: BTreeSet<u32> =
+            storage.values().flat_map(|table| &table.relations).map(|relation| relation.oid).collect();
+        tables.retain(|table| stored.contains(&table.root().oid));
+        for table in &mut tables {
+            table.members.retain(|member| stored.contains(&member.oid));
+        }
         let publication = publication::load(client, &source.publication, &mut tables).await?;
         Ok(TableSet {
             catalog: Catalog { tables, unmatched, publication },

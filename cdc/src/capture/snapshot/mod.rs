@@ -90,6 +90,11 @@ impl Read {
         Read { id: 0, table, order, lower, upper, wait, marks_start: false, table_bytes_max, needs_room: false }
     }
 
+    /// Whether the rows are read to be published. Only then does the read have a watermark.
+    pub(crate) fn is_published(&self) -> bool {
+        self.id != 0
+    }
+
     /// The chunk after `rows`, if there is one.
     pub(crate) fn after(self, rows: Rows) -> Option<Read> {
         let lower = Bound::Excluded(rows.cursor?);

@@ -211,6 +211,12 @@ impl Snapshotter {
 
     pub(crate) fn set_fingerprint(&mut self, oid: u32, fingerprint: Fingerprint) {
         self.state.set_fingerprint(oid, fingerprint);
+        self.state.note(oid, |notes| notes.pending = None);
+    }
+
+    /// Stores a fingerprint beside the table's own until its probes have finished.
+    pub(crate) fn set_pending_fingerprint(&mut self, oid: u32, fingerprint: Fingerprint) {
+        self.state.note(oid, |notes| notes.pending = Some(fingerprint));
     }
 
     /// Takes the current id of a table's topic.

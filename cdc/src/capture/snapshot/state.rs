@@ -67,6 +67,9 @@ pub(crate) struct Notes {
     /// Whether a request has published the rows again since the topic became compacted.
     #[serde(rename = "r", skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_refilled: bool,
+    /// The fingerprint of the description under which changes are published, while its probes are pending.
+    #[serde(rename = "p", skip_serializing_if = "Option::is_none")]
+    pub(crate) pending: Option<Fingerprint>,
 }
 
 /// The unfinished scans of one table.
@@ -181,6 +184,7 @@ impl State {
     pub(super) fn add_table(&mut self, table: &CapturedTable, is_initial_only: bool) -> bool {
         self.versions.insert(table.details.oid, self.version(table, is_initial_only));
         self.is_stored = false;
+        self.note(table.details.oid, |notes| notes.pending = None);
         let had_no_topic = self.fingerprints.remove(&table.details.oid).is_some_and(|known| known.topic == 0);
         self.former.remove(&table.details.oid) || had_no_topic
     }

@@ -57,16 +57,15 @@ impl Detector {
     /// Takes a table's new description.
     pub(super) fn check(&mut self, table: Arc<CapturedTable>, snapshotter: &mut Snapshotter) {
         let (oid, state) = (table.details.oid, snapshotter.state());
-        let undecided = self.doubts.iter().position(|doubt| doubt.table.details.oid == oid);
-        let undecided = undecided.and_then(|index| self.doubts.remove(index));
+        self.doubts.retain(|doubt| doubt.table.details.oid != oid);
         // A table without a layout is about to be left out.
         let Some(layout) = self.layout(&table) else { return };
         let fingerprint = Fingerprint::new(&table, &layout);
         let verdict = state.fingerprint(oid).map(|stored| stored.compare(&table, &layout, state.horizon()));
         let Verdict { mut causes, is_rekeyed, probes } = verdict.unwrap_or_default();
         // Changes were published under that description, and the stored fingerprint misses what has come and gone since.
-        if let Some(doubt) = undecided {
-            causes.extend(doubt.fingerprint.compare(&table, &layout, state.horizon()).causes);
+        if let Some(pending) = state.notes(oid).pending {
+            causes.extend(pending.compare(&table, &layout, state.horizon()).causes);
         }
         causes.into_iter().for_each(|cause| snapshotter.mark_stale(oid, cause));
         if is_rekeyed {
@@ -75,6 +74,7 @@ impl Detector {
         if probes.is_empty() {
             return conclude(oid, fingerprint, None, snapshotter);
         }
+        snapshotter.set_pending_fingerprint(oid, fingerprint);
         self.doubts.push_back(Doubt { table, fingerprint, probes, attempts: 0 });
     }
 
@@ -142,7 +142,7 @@ mod tests {
     }
 
     /// The cause for which the table is stale after these lists of partitions, while no probe has finished.
-    fn cause_after(descriptions: &[&[u32]]) -> Option<Cause> {
+    fn cause_after(descriptions: &[&[u32]], restarts: bool) -> Option<Cause> {
         let config = ConnectorConfig::new("postgresql://shop@localhost/shop".parse().unwrap(), Vec::new());
         let mut snapshotter = Snapshotter::new(&config.capture.snapshot, State::new(), true);
         let mut detector = Detector::new(&config, &config.postgres);
@@ -150,13 +150,20 @@ mod tests {
             for table in snapshotter.set_tables(&[partitioned(partitions)], &BTreeSet::new()) {
                 detector.check(table, &mut snapshotter);
             }
+            if restarts {
+                let state = State::decode(&snapshotter.take_state().unwrap()).unwrap();
+                snapshotter = Snapshotter::new(&config.capture.snapshot, state, false);
+                detector = Detector::new(&config, &config.postgres);
+            }
         }
         snapshotter.state().stale().get(&OID).map(|stale| stale.0)
     }
 
     #[test]
     fn a_partition_that_is_dropped_before_its_probe_makes_the_table_stale() {
-        assert_eq!(cause_after(&[&[8], &[8, 9], &[8, 9, 10]]), None);
-        assert_eq!(cause_after(&[&[8], &[8, 9], &[8]]), Some(Cause::PartitionRemoved));
+        for restarts in [false, true] {
+            assert_eq!(cause_after(&[&[8], &[8, 9], &[8, 9, 10]], restarts), None);
+            assert_eq!(cause_after(&[&[8], &[8, 9], &[8]], restarts), Some(Cause::PartitionRemoved));
+        }
     }
 }

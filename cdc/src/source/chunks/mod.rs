@@ -6,6 +6,8 @@ mod query;
 mod reader;
 mod room;
 pub(crate) mod sweep;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

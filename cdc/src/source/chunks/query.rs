@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use crate::capture::snapshot::{Key, KeyOrder, Read};
 use crate::catalog::{CapturedTable, HIDES_ROWS, UniqueIndex};
-use crate::postgres::quoting::{identifier, literal};
+use crate::postgres::quoting::{array, identifier, literal};
 
 /// The ids of the open transactions that have written to the table `oid` or its partitions. A transaction releases its
 /// locks only after it has become visible.
@@ -30,12 +30,23 @@ const WAS_ALTERED: &str = "exists (
     where case when age(old.xmax) <= age(pg_snapshot_xmin(s)::xid) then 'committed' = pg_xact_status(
         (pg_snapshot_xmin(s)::text::int8 + age(pg_snapshot_xmin(s)::xid) - age(old.xmax))::text::xid8) end)";
 
+/// An SQL condition: whether `table` lists every partition of the table `c`. No fingerprint would show the removal of
+/// another one, so its rows would stay in the topic.
+fn has_known_partitions(table: &CapturedTable) -> String {
+    format!(
+        "not exists (select relid::oid from pg_partition_tree(c.oid) where level > 0 except select unnest('{}'::oid[]))",
+        array(table.partitions.iter().copied())
+    )
+}
+
 /// Opens the chunk's transaction. Returns one row about the table, and then one for each column of the index.
 ///
 /// A query locks the table and its partitions, because `LOCK TABLE` is not allowed with column privileges. It takes the
 /// MVCC snapshot before the lock, and would find a table that was rewritten in between empty, so that counts as a change.
 /// Sorting is disabled because, with poor statistics, the planner would sort the rest of the table for each chunk.
-pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
+pub(super) fn begin(read: &Read, index: &UniqueIndex) -> String {
+    let table = &read.table;
+    let has_known_partitions = if read.is_published() { has_known_partitions(table) } else { "true".to_owned() };
     let (details, entry) = (&table.details, table.publication_entry);
     let (oid, name, index) = (details.oid, literal(&details.name.quoted()), literal(&index.name));
     let columns = details.columns.iter().map(|c| format!("{} {} {} {}/", c.number, c.type_id, c.type_modifier, c.name));
@@ -48,7 +59,7 @@ pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
             c.oid = {oid} and ({entry} = 0 or exists (select from pg_publication_rel where oid = {entry})) and {columns} = (
                 select string_agg(concat_ws(' ', attnum, atttypid, atttypmod, attname) || '/', '' order by attnum)
                 from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped)
-                and not {WAS_ALTERED},
+                and not {WAS_ALTERED} and {has_known_partitions},
             (select (sum(reltuples) filter (where reltuples >= 0))::int8 from pg_class
              where relkind = 'r' and (oid = c.oid or oid in (select relid from pg_partition_tree(c.oid))))
         from pg_class c where c.oid = {name}::regclass;

@@ -187,7 +187,7 @@ impl Reader {
             Wait::Writers(limit) => wait_for_writers(&mut connection, oid, limit).await?,
             Wait::Delay => sleep(POLL_INTERVAL).await,
         }
-        let Description { visibility, key, rows_estimated } = begin(&mut connection, &read.table).await?;
+        let Description { visibility, key, rows_estimated } = begin(&mut connection, read).await?;
         let order = query::order(&key);
         if read.order.as_ref().is_some_and(|expected| expected.signature != order.signature) {
             return Err(Failure::OrderChanged);
@@ -249,10 +249,10 @@ async fn wait_for_writers(connection: &mut RowReader, oid: u32, limit: Duration)
     Ok(())
 }
 
-/// Opens the transaction, and checks that it sees the table as `table` describes it.
-async fn begin(connection: &mut RowReader, table: &CapturedTable) -> Result<Description, Failure> {
-    let index = scan_index(table).ok_or(Failure::TableChanged)?;
-    let rows = connection.rows(&query::begin(table, index)).await?;
+/// Opens the transaction, and checks that it sees the table as `read` describes it.
+async fn begin(connection: &mut RowReader, read: &Read) -> Result<Description, Failure> {
+    let index = scan_index(&read.table).ok_or(Failure::TableChanged)?;
+    let rows = connection.rows(&query::begin(read, index)).await?;
     let (row, columns) = rows.split_first().ok_or(Failure::TableChanged)?;
     let column = |row: &Vec<Cell>| {
         let [name, signature, type_name, conversion, schema] = std::array::from_fn(|index| text(row, index));
