@@ -28,7 +28,7 @@ pub(super) static SETTINGS: Table<ScheduleOptions, ConfigError> = Table::new(|| 
     Row::new("schedule.outbox.table", table(), "", field!(outbox),
         "the outbox that receives the scheduled events; default: the one that their table was created for, or the only one"),
     Row::new("schedule.poll.interval.ms", within::<u64>(10, 60_000).duration(1), "250", field!(poll_interval),
-        "the maximum time until a newly scheduled event is noticed"),
+        "the maximum time until a newly scheduled event is noticed, once its commit is flushed"),
 ]);
 
 fn table() -> Parser<Option<TableName>> {
