@@ -154,7 +154,8 @@ async fn try_read(
     let with_key = |reason| format!("{reason}. The key is ({})", key.join(", "));
     request.check_keys(key.len()).map_err(with_key)?;
     let (lower, upper) = (request.from.clone().map_or(Bound::Unbounded, Bound::Included), request.to.clone());
-    let read = Read { lower, upper, ..Read::first(Arc::new(table.clone()), Wait::Nothing) };
+    let read =
+        Read { lower, upper, allows_new_partitions: true, ..Read::first(Arc::new(table.clone()), Wait::Nothing) };
     match Reader::new(config, control.url(), Some(1)).read(&read).await {
         Ok(first) if first.rows.is_empty() => Ok(SnapshotRequested::NoRows),
         // The connector waits until these have passed.

@@ -266,6 +266,7 @@ impl Auditor<'_> {
     ) -> Result<Option<String>, AuditError> {
         let transaction = Transaction::new(0, Lsn::ZERO, Lsn::ZERO, 0, None);
         let mut read = Read::first(Arc::new(table.clone()), Wait::Writers(self.wait));
+        read.allows_new_partitions = true;
         let (positions, mut records, mut done, mut deadline) =
             (layout.field_positions(), Vec::new(), 0, Instant::now() + self.wait);
         loop {

@@ -81,18 +81,26 @@ pub(crate) struct Read {
     pub(crate) table_bytes_max: Option<u64>,
     /// Whether the table is read only if its records fit on the brokers' disks.
     pub(crate) needs_room: bool,
+    /// Whether a partition that `table` does not list may be read. The topic must not depend on such a read.
+    pub(crate) allows_new_partitions: bool,
 }
 
 impl Read {
     /// The first chunk of a scan that publishes nothing.
     pub(crate) fn first(table: Arc<CapturedTable>, wait: Wait) -> Read {
         let (order, upper, table_bytes_max, lower) = (None, None, None, Bound::Unbounded);
-        Read { id: 0, table, order, lower, upper, wait, marks_start: false, table_bytes_max, needs_room: false }
-    }
-
-    /// Whether the rows are read to be published. Only then does the read have a watermark.
-    pub(crate) fn is_published(&self) -> bool {
-        self.id != 0
+        Read {
+            id: 0,
+            table,
+            order,
+            lower,
+            upper,
+            wait,
+            marks_start: false,
+            table_bytes_max,
+            needs_room: false,
+            allows_new_partitions: false,
+        }
     }
 
     /// The chunk after `rows`, if there is one.
@@ -433,7 +441,18 @@ impl Snapshotter {
         let table_bytes_max = self.table_bytes_max(table.details.oid).filter(|_| order.is_none());
         let oid = table.details.oid;
         let needs_room = order.is_none() && self.is_unasked(oid) && self.state.notes(oid).work != Some(Work::Deletes);
-        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait, marks_start, table_bytes_max, needs_room })
+        Some(Read {
+            id,
+            table: Arc::clone(table),
+            order,
+            lower,
+            upper,
+            wait,
+            marks_start,
+            table_bytes_max,
+            needs_room,
+            allows_new_partitions: false,
+        })
     }
 
     /// When [`next_read`](Self::next_read) will retry a table that failed.

@@ -46,7 +46,7 @@ fn has_known_partitions(table: &CapturedTable) -> String {
 /// Sorting is disabled because, with poor statistics, the planner would sort the rest of the table for each chunk.
 pub(super) fn begin(read: &Read, index: &UniqueIndex) -> String {
     let table = &read.table;
-    let has_known_partitions = if read.is_published() { has_known_partitions(table) } else { "true".to_owned() };
+    let has_known_partitions = if read.allows_new_partitions { "true".to_owned() } else { has_known_partitions(table) };
     let (details, entry) = (&table.details, table.publication_entry);
     let (oid, name, index) = (details.oid, literal(&details.name.quoted()), literal(&index.name));
     let columns = details.columns.iter().map(|c| format!("{} {} {} {}/", c.number, c.type_id, c.type_modifier, c.name));

@@ -125,10 +125,10 @@ enum Error {
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Error {
-        Error::Database(if let Failure::Other(reason) = failure {
-            reason
-        } else {
-            "the server refused a statement".to_owned()
+        Error::Database(match failure {
+            Failure::Other(reason) => reason,
+            Failure::TableChanged => "the table was altered".to_owned(),
+            _ => "the server refused a statement".to_owned(),
         })
     }
 }

@@ -80,13 +80,13 @@ async fn the_removal_of_a_partition_that_was_created_during_a_reload_is_noticed(
 }
 
 #[tokio::test]
-async fn a_snapshot_reads_a_partition_only_once_its_table_lists_it() -> Result<()> {
+async fn only_an_audit_reads_a_partition_before_its_table_lists_it() -> Result<()> {
     let mut setup = Setup::new().await?;
     setup.control.client().batch_execute(ATTACH).await?;
     let mut reader = Reader::new(&setup.config, &setup.config.postgres, None);
-    let audit = Read::first(Arc::new(setup.table()), Wait::Nothing);
+    let mut snapshot = Read::first(Arc::new(setup.table()), Wait::Nothing);
+    let audit = Read { allows_new_partitions: true, ..snapshot.clone() };
     assert_eq!(reader.read(&audit).await.unwrap().rows.len(), 1);
-    let mut snapshot = Read { id: 1, ..audit };
     assert_eq!(reader.read(&snapshot).await.err(), Some(Failure::TableChanged));
 
     setup.tracker.reload(setup.control.client()).await?;
