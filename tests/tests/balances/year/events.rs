@@ -154,6 +154,9 @@ async fn restore_dump(year: &mut Year) -> Result<()> {
 /// The volume is lost, and the restored backup is one for which PostgreSQL no longer retains WAL.
 async fn restore_broker(year: &mut Year) -> Result<()> {
     extend_retention(year).await?;
+    // Pillion stops and asks if the backup is older than `outbox.retention.ms`, which a busy machine would reach.
+    year.services.iter_mut().for_each(|service| service.retention_ms *= 10);
+    year.reconfigure().await?;
     let records = year.services.each_ref().map(|service| service.records.clone());
     let back_up = command(&year.folder, "backup now --json --data-dir data");
     let older = back_up.json().await?;
@@ -179,7 +182,9 @@ async fn restore_broker(year: &mut Year) -> Result<()> {
     }
     year.pillion.restart_with(&["--resume-after-restore"])?;
     maybe_interrupt(year).await?;
-    reset_retention(year).await
+    reset_retention(year).await?;
+    year.services.iter_mut().for_each(|service| service.retention_ms /= 10);
+    year.reconfigure().await
 }
 
 /// The volume is lost twice, and pillion is merely started again.

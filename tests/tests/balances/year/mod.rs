@@ -98,11 +98,8 @@ impl Year {
         let (mut random, listener, folder) = (StdRng::seed_from_u64(seed), HeldPort::any()?, tempfile::tempdir()?);
         // One service's rows are pruned before their records expire, and the other's afterwards.
         let mut services = [Service::create("orders", 50_000).await?, Service::create("billing", 80_000).await?];
-        let sections = [0, 1].map(|at| services[at].sections(&services[1 - at])).concat();
         let address = listener.address();
-        let settings =
-            format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {RETENTION_MS}\n{SETTINGS}{sections}");
-        std::fs::write(folder.path().join("pillion.toml"), settings)?;
+        write_settings(&folder, &listener, &services)?;
         for service in &mut services {
             command(&folder, "outbox init --scheduled --apply --connector").arg(service.name).succeed().await?;
             command(&folder, "subscription init --apply").arg(service.name).succeed().await?;
@@ -132,6 +129,14 @@ impl Year {
         checks::problems(self).await
     }
 
+    /// Restarts pillion with the services' current settings.
+    async fn reconfigure(&mut self) -> Result<()> {
+        self.pillion.kill().await?;
+        write_settings(&self.folder, &self.listener, &self.services)?;
+        self.pillion.restart()?;
+        self.until_caught_up().await
+    }
+
     /// Waits until events flow in both directions, and notes the topics' records before they expire.
     async fn until_caught_up(&mut self) -> Result<()> {
         let [one, other] = self.services.each_ref().map(|service| &service.database);
@@ -158,6 +163,14 @@ impl Year {
     fn client(&self, line: &str) -> Pillion {
         chosen(Pillion::new(line)).args(["--timeout", "60s", "--bootstrap", &self.listener.address().to_string()])
     }
+}
+
+fn write_settings(folder: &TempDir, listener: &HeldPort, services: &[Service; 2]) -> Result<()> {
+    let sections = [0, 1].map(|at| services[at].sections(&services[1 - at])).concat();
+    let address = listener.address();
+    let settings =
+        format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {RETENTION_MS}\n{SETTINGS}{sections}");
+    Ok(std::fs::write(folder.path().join("pillion.toml"), settings)?)
 }
 
 fn command(folder: &TempDir, line: &str) -> Pillion {
