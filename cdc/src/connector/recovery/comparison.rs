@@ -15,12 +15,13 @@ use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
 use super::outbox::Outbox;
 use super::tails::{self, Retention, header};
-use super::{Attempt, Plan};
+use super::{Attempt, Plan, has_skipped_rows};
 use crate::config::OnError;
 use crate::connector::stream::may_be_refused;
 use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
 use crate::progress::anchor::Witness;
+use crate::progress::gap::Gap;
 use crate::readback::{Entry, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
 
@@ -58,6 +59,8 @@ pub(super) struct Row {
     pub(super) is_found: bool,
     /// Whether a record has its id and key. A change of the column's type can alter the payload's text.
     pub(super) is_id_taken: bool,
+    /// Whether it became a dead letter, and has been corrected since.
+    pub(super) has_letter: bool,
 }
 
 /// A reason to report a row.
@@ -75,11 +78,22 @@ pub(super) struct Judge {
     pub(super) bound: Bound,
     pub(super) has_exact_times: bool,
     pub(super) has_exact_order: bool,
+    /// Whether the connector may have skipped rows without a dead letter.
+    pub(super) may_have_skipped: bool,
     pub(super) missing: RowSet,
     /// The number of rows, and the first few.
     pub(super) risks: BTreeMap<Risk, (u64, Vec<u32>)>,
-    /// The current key, and whether one of its later rows was found, or is missing.
-    pub(super) later: (u64, bool, bool),
+    pub(super) later: Later,
+}
+
+/// What is true of any of the current key's later rows.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Later {
+    key: u64,
+    is_found: bool,
+    /// It was found, but is too new to have been streamed.
+    is_republished: bool,
+    is_missing: bool,
 }
 
 struct Scan {
@@ -122,8 +136,12 @@ impl Comparison {
             })?;
         }
         let (has_exact_times, has_exact_order) = (outbox.has_exact_times(), outbox.has_exact_order());
-        let (mut judge, mut rows) =
-            (Judge { bound, has_exact_times, has_exact_order, ..Judge::default() }, by_key.finish()?);
+        let gap = diagnosis.stored.as_ref().and_then(|it| Gap::of(&it.headers));
+        let may_have_skipped = config.on_error == OnError::Skip
+            || !diagnosis.doubts.is_empty()
+            || gap.as_ref().is_some_and(has_skipped_rows);
+        let mut judge = Judge { bound, has_exact_times, has_exact_order, may_have_skipped, ..Judge::default() };
+        let mut rows = by_key.finish()?;
         while let Some(row) = rows.next()? {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
@@ -151,32 +169,37 @@ impl Comparison {
 impl Judge {
     /// Takes each key's rows together, the latest first.
     pub(super) fn add(&mut self, row: &Row, retention: &Retention) {
-        if row.key == 0 || row.key != self.later.0 {
-            self.later = (row.key, false, false);
+        if row.key == 0 || row.key != self.later.key {
+            self.later = Later { key: row.key, ..Later::default() };
         }
-        let (_, is_later_found, is_later_missing) = self.later;
+        let later = self.later;
         if row.is_found {
-            self.later.1 = true;
+            self.later.is_found = true;
+            self.later.is_republished |= row.time_ms.is_none_or(|time_ms| time_ms > self.bound.published_ms);
             return;
         }
         let verdict = self.bound.verdict(row.time_ms, retention.retained_ms, self.has_exact_times);
         match verdict {
             Verdict::Handled => {}
             // Publishing it would overwrite the key's current value.
-            _ if is_later_found && retention.is_compacted => {
+            _ if later.is_found && retention.is_compacted => {
                 if row.time_ms.is_none_or(|time_ms| time_ms >= self.bound.time_ms) {
                     self.report(Risk::Superseded, row);
                 }
             }
             Verdict::Held => self.report(Risk::Held, row),
             Verdict::Missing | Verdict::MayRepeat => {
-                if verdict == Verdict::MayRepeat || row.is_id_taken {
+                let may_repeat = verdict == Verdict::MayRepeat || row.is_id_taken;
+                if may_repeat {
                     self.report(Risk::Repeated, row);
                 }
-                if is_later_found || is_later_missing && !self.has_exact_order {
+                // The stream is in commit order, so a row that it has not skipped was committed after all streamed rows.
+                let may_be_late = may_repeat || row.has_letter || self.may_have_skipped || later.is_republished;
+                let has_weak_order = !self.has_exact_order && (later.is_found || later.is_missing);
+                if has_weak_order || later.is_found && may_be_late {
                     self.report(Risk::Reordered, row);
                 }
-                self.later.2 = true;
+                self.later.is_missing = true;
                 self.missing.insert(row.number);
             }
         }
@@ -236,10 +259,10 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
             }
         };
         let id = event.id().map(|id| &id[..]);
+        let has_letter =
+            !letters.is_empty() && id.is_some_and(|id| letters.contains(&letter_hash(candidate.table, id)));
         // A letter's row that can be published now has been replayed.
-        if (!is_routed || may_be_refused(&event))
-            && id.is_some_and(|id| letters.contains(&letter_hash(candidate.table, id)))
-        {
+        if has_letter && (!is_routed || may_be_refused(&event)) {
             continue;
         }
         if is_routed {
@@ -253,7 +276,7 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
         *oldest_ms = candidate.time_ms.unwrap_or(0).min(*oldest_ms);
         let key = event.key.as_ref().map_or(0, |key| hash(&[event.topic.as_bytes(), key]) as u64);
         let order = event_hash(&event.topic, id, &event.key, &event.value);
-        rows.push(Row { order, number, key, topic: *topic, time_ms: candidate.time_ms, ..Row::default() })?;
+        rows.push(Row { order, number, key, topic: *topic, time_ms: candidate.time_ms, has_letter, ..Row::default() })?;
     }
     let witness = |(table, (id, xid)): (usize, (Bytes, u32))| {
         (
@@ -372,7 +395,7 @@ fn hash(parts: &[&[u8]]) -> u128 {
 }
 
 impl Entry for Row {
-    const SIZE: usize = 42;
+    const SIZE: usize = 43;
 
     fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.put_u128(self.order);
@@ -382,6 +405,7 @@ impl Entry for Row {
         bytes.put_i64(self.time_ms.unwrap_or(i64::MIN));
         bytes.put_u8(self.is_found.into());
         bytes.put_u8(self.is_id_taken.into());
+        bytes.put_u8(self.has_letter.into());
     }
 
     fn decode(bytes: &mut &[u8]) -> Self {
@@ -393,6 +417,7 @@ impl Entry for Row {
             time_ms: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
             is_found: bytes.get_u8() == 1,
             is_id_taken: bytes.get_u8() == 1,
+            has_letter: bytes.get_u8() == 1,
         }
     }
 }

@@ -96,6 +96,10 @@ pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [String]) -> BoxFu
     })
 }
 
+fn has_skipped_rows(gap: &Gap) -> bool {
+    !gap.skipped_ms.is_empty() || gap.causes.iter().any(|cause| !cause.starts_with(RECOVERED))
+}
+
 impl<'a> Attempt<'a> {
     async fn connect(config: &'a ConnectorConfig) -> Result<Self> {
         if config.delivery != Delivery::ExactlyOnce {
@@ -115,14 +119,11 @@ impl<'a> Attempt<'a> {
     async fn refuse_skipped_rows(&self) -> Result<()> {
         let name = identity::source_name(&self.control, self.config).await?.map_err(RecoveryError::Interrupted)?;
         match self.cluster.read_stored(&self.client, &name).await?.and_then(|it| Gap::of(&it.headers)) {
-            Some(Gap { id, causes, skipped_ms, .. })
-                if !skipped_ms.is_empty() || causes.iter().any(|it| !it.starts_with(RECOVERED)) =>
-            {
-                Err(RecoveryError::Refused(format!(
-                    "the connector has already passed a gap ({}). Publish its rows late with `pillion outbox audit --repair`, and then run `pillion dismiss {id}`",
-                    causes.join("; ")
-                )))
-            }
+            Some(gap) if has_skipped_rows(&gap) => Err(RecoveryError::Refused(format!(
+                "the connector has already passed a gap ({}). Publish its rows late with `pillion outbox audit --repair`, and then run `pillion dismiss {}`",
+                gap.causes.join("; "),
+                gap.id
+            ))),
             _ => Ok(()),
         }
     }

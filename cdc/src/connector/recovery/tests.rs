@@ -40,9 +40,28 @@ fn a_superseded_row_is_skipped_only_in_a_compacted_topic_and_a_weak_order_is_rep
         }
         (Vec::from_iter((0..9).filter(|it| judge.missing.contains(*it))), Vec::from_iter(judge.risks.into_keys()))
     };
-    assert_eq!(judged(false, true), (vec![0, 2, 3], vec![Risk::Reordered]));
+    assert_eq!(judged(false, true), (vec![0, 2, 3], vec![]));
     assert_eq!(judged(false, false), (vec![0, 2, 3], vec![Risk::Reordered]));
     assert_eq!(judged(true, true), (vec![2, 3], vec![Risk::Superseded]));
+}
+
+#[test]
+fn a_row_before_a_published_one_is_reported_only_if_the_connector_may_have_skipped_it() {
+    let is_reported = |row: Row, may_have_skipped| {
+        let mut judge = Judge { bound: BOUND, has_exact_order: true, may_have_skipped, ..Judge::default() };
+        judge.add(&Row { number: 1, is_found: true, ..row }, &Retention::COMPLETE);
+        judge.add(&row, &Retention::COMPLETE);
+        assert!(judge.missing.contains(0));
+        judge.risks.contains_key(&Risk::Reordered)
+    };
+    let row = Row { key: 1, time_ms: Some(NOW), ..Row::default() };
+    assert!(!is_reported(row, false));
+    assert!(is_reported(row, true));
+    assert!(is_reported(Row { has_letter: true, ..row }, false));
+    assert!(is_reported(Row { is_id_taken: true, ..row }, false));
+    for time_ms in [NOW - DAY_MS, BOUND.published_ms + 1] {
+        assert!(is_reported(Row { time_ms: Some(time_ms), ..row }, false));
+    }
 }
 
 #[test]
