@@ -27,6 +27,9 @@ MARGINS = {"Private memory, kB": 400, "Descriptors": 2, "Threads": 1, "data/__pi
 CONTEXT = "'traceparent=00-' || md5(random()::text) || '-00f067aa0ba902b7-01'"
 SIZES = """SELECT relname, pg_total_relation_size(oid) / 1000 FROM pg_class
     WHERE relnamespace = 'pillion'::regnamespace AND relkind = 'r'"""
+# As in Kafka, these files of the compacted topics gain a line per start, with which clients detect truncation.
+# The test therefore limits their lines instead of their size.
+EPOCHS = "data/__*/leader-epoch-checkpoint"
 SLOTS = "SELECT count(*), max(pg_current_wal_lsn() - restart_lsn)::int8 / 1000 FROM pg_replication_slots"
 
 
@@ -104,12 +107,21 @@ def sizes(pillion, folder, databases):
     found["Slots"], found["Retained WAL, kB"] = databases[0].execute(SLOTS).fetchone()
     for database in databases:
         found.update({f"{table} with indexes, kB": size for table, size in database.execute(SIZES)})
-    listing = ["find", "data", "backups", "-type", "f", "-printf", "%s %p\n"]
+    listing = ["find", "data", "backups", "-type", "f", "!", "-path", EPOCHS, "-printf", "%s %p\n"]
     # A file may expire during the listing.
     for line in subprocess.run(listing, cwd=folder, check=False, capture_output=True, text=True).stdout.splitlines():
         size, name = re.findall(r"(\d+) (backups|data/(?:__[a-z_-]*[a-z]|outbox)|data)", line)[0]
         found.update({f"{name}, kB": int(size) / 1000, f"{name.split('/')[0]}, files": 1})
     return found
+
+
+def check_epochs(folder, starts):
+    if not (paths := list(folder.glob(EPOCHS))):
+        raise Failed(f"no file matches {EPOCHS}")
+    for path in paths:
+        # Two lines are the header.
+        if len(path.read_text().splitlines()) - 2 > starts:
+            raise Failed(f"{path} has more leader epochs than the {starts} starts")
 
 
 def periods(servers, count, has_faults):
@@ -133,6 +145,7 @@ def periods(servers, count, has_faults):
             pillion.start()
         start_up = {"Start-up, ms": (time.monotonic() - began) * 1000}
         samples = list(load(pillion, servers.folder, databases))
+        check_epochs(servers.folder, period + 1 if has_faults else 1)
         yield {name: median(sample[name] for sample in samples) for name in samples[-1]} | start_up
 
 
