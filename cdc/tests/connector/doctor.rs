@@ -89,6 +89,11 @@ async fn slots_and_sessions_that_are_all_taken_are_counted() -> Result<()> {
         .await?;
     assert_says(&config, Check::Capacity, Verdict::Passed, "").await;
     config.slot = "missing".to_owned();
+    // From PostgreSQL 17, creating a slot needs no temporary one.
+    if server_version(&client).await? >= 17 {
+        assert_says(&config, Check::Capacity, Verdict::Passed, "").await;
+        client.batch_execute("select pg_create_physical_replication_slot('last')").await?;
+    }
     assert_says(&config, Check::Capacity, Verdict::Failed, "of the server's 10 replication slots").await;
     assert_says(&config, Check::Slot, Verdict::Failed, "pillion outbox init").await;
     Ok(())
