@@ -6,6 +6,13 @@ use super::{Attribute, Member, OutboxTable};
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError};
 
+/// The last transaction that changed a publication's options or schemas. `pg_publication_namespace` needs PostgreSQL 15.
+pub(crate) const PUBLICATION_CHANGE: &str =
+    "select change::text::int8 from pg_publication p, lateral (select p.xmin as change
+        union all select d.xmin from pg_depend d where refclassid = 'pg_publication'::regclass and refobjid = p.oid
+            and classid = to_regclass('pg_catalog.pg_publication_namespace')) changes
+    where pubname = $1 and age(change) >= 0 order by age(change) limit 1";
+
 /// A publication that exists.
 #[derive(Debug, Clone)]
 pub(crate) struct Publication {

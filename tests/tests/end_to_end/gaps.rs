@@ -10,15 +10,15 @@ use serde_json::json;
 use crate::diagnosis::Scene;
 use crate::problems::listed;
 
-const UNATTENDED: &str = "on.gap = 'recover'\non.failure = 'pause'\non.error = 'dead-letter'";
-const DROP_SLOT: &str = "select pg_drop_replication_slot('pillion')";
+pub(crate) const UNATTENDED: &str = "on.gap = 'recover'\non.failure = 'pause'\non.error = 'dead-letter'";
+pub(crate) const DROP_SLOT: &str = "select pg_drop_replication_slot('pillion')";
 
-fn rows(numbers: RangeInclusive<u32>) -> Rows {
+pub(crate) fn rows(numbers: RangeInclusive<u32>) -> Rows {
     Rows::of("order").key("k").payload_sql("to_jsonb(n)").numbered(numbers)
 }
 
 /// Waits for the last of `expected`, and checks that the topic then has exactly these.
-async fn published(running: &Running, expected: impl IntoIterator<Item = u32>) -> Result<()> {
+pub(crate) async fn published(running: &Running, expected: impl IntoIterator<Item = u32>) -> Result<()> {
     let expected = Vec::from_iter(expected);
     let read = || async {
         let (_, text, _) =
@@ -38,7 +38,7 @@ async fn published(running: &Running, expected: impl IntoIterator<Item = u32>) -
 }
 
 /// A connector that has published event 1 and is stopped.
-async fn stopped(settings: &str) -> Result<Scene> {
+pub(crate) async fn stopped(settings: &str) -> Result<Scene> {
     let scene = Scene::new(settings).await?;
     let mut running = scene.run("").await?;
     Rows::of("Bad Topic").insert(&scene.client).await?;
@@ -66,56 +66,6 @@ async fn a_lost_slot_is_recovered_across_tables_and_a_long_transaction_despite_a
     published(&running, 1..=6).await?;
     assert_eq!(scene.command("status --json").json().await?["connectors"][0]["deadLetters"], 2);
     assert!(listed(&running).await?.iter().all(|it| it["severity"] == "warning"));
-    running.terminate().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_row_that_commits_after_a_later_one_of_its_key_is_recovered_without_a_problem() -> Result<()> {
-    let scene = stopped(UNATTENDED).await?;
-    let (mut running, slow) = (scene.run("").await?, scene.postgres.connect().await?);
-    slow.batch_execute("begin").await?;
-    rows(3..=3).insert(&slow).await?;
-    rows(2..=2).insert(&scene.client).await?;
-    published(&running, 1..=2).await?;
-    running.terminate().await?;
-    until_streaming(&scene.client, 0).await?;
-    slow.batch_execute(&format!("commit; {DROP_SLOT}")).await?;
-    assert_eq!(scene.command("recover --yes --json").json().await?[0]["gap"]["risks"], json!([]));
-    let mut running = scene.run("").await?;
-    published(&running, 1..=3).await?;
-    running.terminate().await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_corrected_row_that_the_connector_has_skipped_is_reported_as_out_of_order() -> Result<()> {
-    for on_error in ["dead-letter", "skip"] {
-        let scene = stopped(&UNATTENDED.replace("dead-letter", on_error)).await?;
-        let (mut running, slow) = (scene.run("").await?, scene.postgres.connect().await?);
-        // This keeps the horizon before the rows.
-        slow.batch_execute("begin; select txid_current()").await?;
-        Rows::of("Corrected later").key("k").insert(&scene.client).await?;
-        rows(2..=2).insert(&scene.client).await?;
-        published(&running, 1..=2).await?;
-        running.terminate().await?;
-        until_streaming(&scene.client, 0).await?;
-        let correct = "update outbox set aggregatetype = 'order' where aggregatetype = 'Corrected later'";
-        slow.batch_execute(&format!("{correct}; commit; {DROP_SLOT}")).await?;
-        let plan = scene.command("recover --dry-run").succeed().await?;
-        assert!(plan.contains("1 of the rows may be out of order"), "{plan}");
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_row_that_was_overtaken_by_a_republished_one_is_reported_as_out_of_order() -> Result<()> {
-    let scene = stopped("on.failure = 'pause'\non.error = 'dead-letter'").await?;
-    scene.client.batch_execute(DROP_SLOT).await?;
-    rows(2..=3).insert(&scene.client).await?;
-    let id: String = scene.client.query_one("select id::text from outbox where payload = '3'", &[]).await?.get(0);
-    let mut running = scene.command("run --set auto.init=false").start().await?;
-    scene.command(&format!("outbox republish --id {id}")).succeed().await?;
-    let plan = scene.command("recover --dry-run").succeed().await?;
-    assert!(plan.contains("1 of the rows may be out of order"), "{plan}");
     running.terminate().await
 }
 
@@ -243,7 +193,7 @@ async fn doctor_names_the_grant_that_a_recovery_needs_to_read_the_topics() -> Re
     running.terminate().await
 }
 
-async fn until_gap(running: &Running, text: &str) -> Result<()> {
+pub(crate) async fn until_gap(running: &Running, text: &str) -> Result<()> {
     let is_gap = |it: &serde_json::Value| it["code"] == "gap-accepted" && it["detail"].to_string().contains(text);
     wait_for(text, || async { Ok(listed(running).await?.iter().any(is_gap).then_some(())) }).await
 }

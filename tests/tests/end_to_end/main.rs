@@ -26,6 +26,7 @@ mod demo;
 mod denials;
 mod dev;
 mod diagnosis;
+mod gap_order;
 mod gaps;
 mod hazards;
 mod input_files;

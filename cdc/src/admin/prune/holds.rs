@@ -13,7 +13,7 @@ use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
 use crate::admin::row_time;
-use crate::catalog::{Catalog, Member, OutboxTable};
+use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
@@ -31,12 +31,6 @@ use crate::status::State;
 const OTHER_SLOTS: &str = "select slot_name::text, catalog_xmin::text::int8, active from pg_replication_slots
     where database = current_database() and plugin = 'pgoutput' and slot_name <> $1 and catalog_xmin is not null
       and wal_status is distinct from 'lost' and slot_name !~ '_backup_[0-9a-f]{8}_[0-9]+$' order by 1";
-
-/// The last transaction that changed a publication's options or schemas. `pg_publication_namespace` needs PostgreSQL 15.
-const PUBLICATION_CHANGE: &str = "select change::text::int8 from pg_publication p, lateral (select p.xmin as change
-        union all select d.xmin from pg_depend d where refclassid = 'pg_publication'::regclass and refobjid = p.oid
-            and classid = to_regclass('pg_catalog.pg_publication_namespace')) changes
-    where pubname = $1 and age(change) >= 0 order by age(change) limit 1";
 
 /// The transactions that may have rewritten these tables. A rewrite creates a new TOAST table; without one, any change
 /// to a column counts.

@@ -9,6 +9,8 @@ use crate::progress::anchor::{Anchor, Horizon, Point, Witness};
 pub(super) const CLOCK_MARGIN_MS: i64 = 300_000;
 /// A row gets its default time a moment before its transaction gets an id.
 const INSERT_MS: i64 = 2000;
+/// A commit gets its time a moment before its position, so the last streamed commit need not have the latest time.
+pub(super) const COMMIT_MS: i64 = 2000;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// By table.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS, Verdict, Witnesses};
+use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict, Witnesses};
 use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
 use super::outbox::Outbox;
@@ -57,6 +57,8 @@ pub(super) struct Row {
     pub(super) topic: u32,
     pub(super) time_ms: Option<i64>,
     pub(super) is_found: bool,
+    /// Whether its record was written after the last streamed commit.
+    pub(super) has_late_record: bool,
     /// Whether a record has its id and key. A change of the column's type can alter the payload's text.
     pub(super) is_id_taken: bool,
     /// Whether it became a dead letter, and has been corrected since.
@@ -115,7 +117,9 @@ impl Comparison {
         {
             let retention = tails::read(attempt, topic, bound.time_ms.min(*oldest_ms) - CLOCK_MARGIN_MS, |record| {
                 let order = event_hash(topic, header(record, "id"), &record.key, &record.value);
-                Ok(records.push(Row { order, ..Row::default() })?)
+                let has_late_record =
+                    config.router.event_timestamp.is_none() && record.timestamp_ms > bound.published_ms + COMMIT_MS;
+                Ok(records.push(Row { order, has_late_record, ..Row::default() })?)
             });
             retentions.insert(*number, retention.await?);
         }
@@ -127,10 +131,11 @@ impl Comparison {
                 is_id_taken = has_same_id(&record);
             }
             is_id_taken |= records.peek().is_some_and(has_same_id);
-            let is_found = records.next_if(|record| record.order == row.order)?.is_some();
+            let record = records.next_if(|record| record.order == row.order)?;
             by_key.push(Row {
                 order: u128::from(row.key) << 32 | u128::from(!row.number),
-                is_found,
+                is_found: record.is_some(),
+                has_late_record: record.is_some_and(|it| it.has_late_record),
                 is_id_taken,
                 ..row
             })?;
@@ -139,6 +144,7 @@ impl Comparison {
         let gap = diagnosis.stored.as_ref().and_then(|it| Gap::of(&it.headers));
         let may_have_skipped = config.on_error == OnError::Skip
             || !diagnosis.doubts.is_empty()
+            || diagnosis.has_changed_publication
             || gap.as_ref().is_some_and(has_skipped_rows);
         let mut judge = Judge { bound, has_exact_times, has_exact_order, may_have_skipped, ..Judge::default() };
         let mut rows = by_key.finish()?;
@@ -175,7 +181,8 @@ impl Judge {
         let later = self.later;
         if row.is_found {
             self.later.is_found = true;
-            self.later.is_republished |= row.time_ms.is_none_or(|time_ms| time_ms > self.bound.published_ms);
+            self.later.is_republished |=
+                row.has_late_record || row.time_ms.is_none_or(|time_ms| time_ms > self.bound.published_ms);
             return;
         }
         let verdict = self.bound.verdict(row.time_ms, retention.retained_ms, self.has_exact_times);
@@ -193,8 +200,10 @@ impl Judge {
                 if may_repeat {
                     self.report(Risk::Repeated, row);
                 }
+                let may_be_deleted = row.time_ms.is_none_or(|time_ms| time_ms <= retention.first_ms);
                 // The stream is in commit order, so a row that it has not skipped was committed after all streamed rows.
-                let may_be_late = may_repeat || row.has_letter || self.may_have_skipped || later.is_republished;
+                let may_be_late =
+                    may_repeat || may_be_deleted || row.has_letter || self.may_have_skipped || later.is_republished;
                 let has_weak_order = !self.has_exact_order && (later.is_found || later.is_missing);
                 if has_weak_order || later.is_found && may_be_late {
                     self.report(Risk::Reordered, row);
@@ -395,7 +404,7 @@ fn hash(parts: &[&[u8]]) -> u128 {
 }
 
 impl Entry for Row {
-    const SIZE: usize = 43;
+    const SIZE: usize = 44;
 
     fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.put_u128(self.order);
@@ -404,6 +413,7 @@ impl Entry for Row {
         bytes.put_u32(self.topic);
         bytes.put_i64(self.time_ms.unwrap_or(i64::MIN));
         bytes.put_u8(self.is_found.into());
+        bytes.put_u8(self.has_late_record.into());
         bytes.put_u8(self.is_id_taken.into());
         bytes.put_u8(self.has_letter.into());
     }
@@ -416,6 +426,7 @@ impl Entry for Row {
             topic: bytes.get_u32(),
             time_ms: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
             is_found: bytes.get_u8() == 1,
+            has_late_record: bytes.get_u8() == 1,
             is_id_taken: bytes.get_u8() == 1,
             has_letter: bytes.get_u8() == 1,
         }

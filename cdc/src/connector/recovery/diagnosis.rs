@@ -34,6 +34,8 @@ pub(super) struct Diagnosis {
     pub(super) bound: Bound,
     /// Whether the database may lack rows that were published.
     pub(super) has_lost_commits: bool,
+    /// Whether the stream may have lacked some rows after the bound.
+    pub(super) has_changed_publication: bool,
     /// The witnesses that the tables still have.
     pub(super) witnesses: Witnesses,
 }
@@ -103,8 +105,8 @@ impl Diagnosis {
 
     fn new(server: ServerIdentity, stored: Option<Stored>, cause: String) -> Self {
         let anchor = stored.as_ref().and_then(|it| Anchor::of(&it.headers));
-        let (doubts, bound, has_lost_commits, witnesses) = Default::default();
-        Self { server, stored, anchor, cause, doubts, bound, has_lost_commits, witnesses }
+        let (doubts, bound, has_lost_commits, has_changed_publication, witnesses) = Default::default();
+        Self { server, stored, anchor, cause, doubts, bound, has_lost_commits, has_changed_publication, witnesses }
     }
 
     async fn find_bound(&mut self, attempt @ Attempt { config, .. }: &Attempt<'_>, outbox: &Outbox<'_>) -> Result<()> {
@@ -156,6 +158,9 @@ impl Diagnosis {
         let (xid, published_ms) = (has_ids.then_some(horizon.xid), published.max().unwrap_or(0));
         self.bound = Bound { xid, time_ms: horizon.time_ms, since_ms: anchor.since_ms, published_ms };
         (self.has_lost_commits, self.witnesses) = (self.has_lost_commits || doubt.is_some(), found);
+        // An upgrade recreates the publication, which hides the time of its last change.
+        self.has_changed_publication =
+            horizon.system == self.server.system_id && outbox.has_publication_changed_since(horizon.xid).await?;
         self.doubts.extend(doubt);
         if may_be_pruned_unseen(anchor, retention_ms, outbox.now_ms) {
             self.doubts.push("the backup is older than outbox.retention.ms, so later rows may be pruned".to_owned());

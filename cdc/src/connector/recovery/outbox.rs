@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Attempt;
 use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS, Witnesses};
 use super::error::{RecoveryError, Result};
+use crate::catalog::PUBLICATION_CHANGE;
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::{array, identifier, literal};
@@ -129,6 +130,16 @@ impl<'a> Outbox<'a> {
         let exists =
             self.tables.iter().map(|it| format!(" and exists (select from {} where {is_earlier})", it.quoted()));
         Ok(self.client.query_one(&format!("select true{}", exists.collect::<String>()), &[]).await?.try_get(0)?)
+    }
+
+    /// Whether transaction `xid` or a later one has changed the publication, or added one of the tables to it.
+    pub(super) async fn has_publication_changed_since(&self, xid: u64) -> Result<bool> {
+        let changed = self.client.query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await?;
+        let changed: Option<i64> = changed.map(|row| row.try_get(0)).transpose()?;
+        let members = self.tables.iter().flat_map(|table| &table.catalog.members);
+        let mut changes = members.filter_map(|member| member.published.as_ref()?.added_by).chain(changed);
+        let age = |change: i64| u64::from((self.next_xid as u32).wrapping_sub(change as u32));
+        Ok(changes.any(|change| xid + age(change) <= self.next_xid))
     }
 
     /// The table of a witness, which may have been named after a partition.

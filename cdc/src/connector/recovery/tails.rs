@@ -14,11 +14,13 @@ use crate::readback::{Extent, TopicReader, is_unknown};
 pub(super) struct Retention {
     /// It has deleted no record with a later timestamp, except by compaction.
     pub(super) retained_ms: i64,
+    /// The timestamp of its oldest record. An earlier one may have been deleted by hand, or with the topic.
+    pub(super) first_ms: i64,
     pub(super) is_compacted: bool,
 }
 
 impl Retention {
-    pub(super) const COMPLETE: Self = Self { retained_ms: -1, is_compacted: false };
+    pub(super) const COMPLETE: Self = Self { retained_ms: -1, first_ms: -1, is_compacted: false };
 }
 
 /// Visits the committed records from the first one of `from_ms` or later.
@@ -61,6 +63,7 @@ pub(super) async fn read(
     };
     Ok(Retention {
         retained_ms: extent.truncated().map(retained_ms).max().unwrap_or(-1),
+        first_ms: firsts.iter().filter(|it| it.offset.is_some()).map(|it| it.timestamp_ms).min().unwrap_or(-1),
         is_compacted: settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
     })
 }
