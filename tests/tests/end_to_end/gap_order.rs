@@ -42,6 +42,18 @@ async fn assert_reordered(scene: &Scene) -> Result<()> {
     Ok(())
 }
 
+async fn assert_ordered(scene: &Scene) -> Result<()> {
+    let plan = scene.command("recover --dry-run").succeed().await?;
+    assert!(plan.contains("Plan: publish") && !plan.contains("out of order"), "{plan}");
+    Ok(())
+}
+
+/// A record that is less than two seconds newer than the last commit counts as streamed.
+async fn pass_commit_margin() -> Result<()> {
+    let end = Instant::now() + Duration::from_millis(2100);
+    wait_for("the margin", || async { Ok((Instant::now() > end).then_some(())) }).await
+}
+
 async fn republish(scene: &Scene, number: u32) -> Result<()> {
     let query = format!("select id::text from outbox where payload = '{number}'");
     let id: String = scene.client.query_one(&query, &[]).await?.get(0);
@@ -56,6 +68,45 @@ async fn a_row_that_commits_after_a_later_one_of_its_key_is_recovered_without_a_
     let mut running = scene.run("").await?;
     published(&running, 1..=3).await?;
     running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overlap_is_not_reported_in_a_topic_that_has_lost_all_earlier_records() -> Result<()> {
+    let scene = stopped(UNATTENDED).await?;
+    scene.client.batch_execute("update outbox set aggregateid = 'other' where payload = '1'").await?;
+    let (running, slow) = (scene.run("").await?, long_transaction(&scene).await?);
+    running.cli("topic records delete outbox.event.order --before end").succeed().await?;
+    rows(3..=3).insert(&slow).await?;
+    rows(2..=2).insert(&scene.client).await?;
+    published(&running, [2]).await?;
+    lose_slot(&scene, running, &slow).await?;
+    assert_ordered(&scene).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overlap_is_not_reported_because_of_timestamps_that_are_not_commit_times() -> Result<()> {
+    for setting in ["log.message.timestamp.type = 'LogAppendTime'", "table.field.event.timestamp = 'due_at'"] {
+        let scene = Scene::new(&format!("{UNATTENDED}\n{setting}")).await?;
+        scene.run("--set table.field.event.timestamp=created_at").await?.terminate().await?;
+        until_streaming(&scene.client, 0).await?;
+        scene
+            .client
+            .batch_execute("alter table outbox add due_at timestamptz default now() + interval '1 hour'")
+            .await?;
+        let mut running = scene.run("").await?;
+        rows(1..=1).insert(&scene.client).await?;
+        published(&running, [1]).await?;
+        running.terminate().await?;
+        let slow = long_transaction(&scene).await?;
+        rows(3..=3).insert(&slow).await?;
+        rows(2..=2).insert(&scene.client).await?;
+        pass_commit_margin().await?;
+        let running = scene.run("").await?;
+        published(&running, 1..=2).await?;
+        lose_slot(&scene, running, &slow).await?;
+        assert_ordered(&scene).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,12 +163,9 @@ async fn a_republished_row_is_recognized_although_it_was_inserted_before_the_las
     rows(3..=4).insert(&slow).await?;
     rows(2..=2).insert(&scene.client).await?;
     published(&running, 1..=2).await?;
-    let published_at = Instant::now();
     lose_slot(&scene, running, &slow).await?;
     let mut running = scene.command("run --set auto.init=false").start().await?;
-    // A record that is less than two seconds newer than the last commit counts as streamed.
-    wait_for("the margin", || async { Ok((published_at.elapsed() > Duration::from_millis(2100)).then_some(())) })
-        .await?;
+    pass_commit_margin().await?;
     republish(&scene, 4).await?;
     assert_reordered(&scene).await?;
     running.terminate().await

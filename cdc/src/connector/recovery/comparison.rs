@@ -57,7 +57,7 @@ pub(super) struct Row {
     pub(super) topic: u32,
     pub(super) time_ms: Option<i64>,
     pub(super) is_found: bool,
-    /// Whether its record was written after the last streamed commit.
+    /// Whether its record's timestamp follows the last streamed commit.
     pub(super) has_late_record: bool,
     /// Whether a record has its id and key. A change of the column's type can alter the payload's text.
     pub(super) is_id_taken: bool,
@@ -117,8 +117,7 @@ impl Comparison {
         {
             let retention = tails::read(attempt, topic, bound.time_ms.min(*oldest_ms) - CLOCK_MARGIN_MS, |record| {
                 let order = event_hash(topic, header(record, "id"), &record.key, &record.value);
-                let has_late_record =
-                    config.router.event_timestamp.is_none() && record.timestamp_ms > bound.published_ms + COMMIT_MS;
+                let has_late_record = record.timestamp_ms > bound.published_ms + COMMIT_MS;
                 Ok(records.push(Row { order, has_late_record, ..Row::default() })?)
             });
             retentions.insert(*number, retention.await?);
@@ -181,8 +180,8 @@ impl Judge {
         let later = self.later;
         if row.is_found {
             self.later.is_found = true;
-            self.later.is_republished |=
-                row.has_late_record || row.time_ms.is_none_or(|time_ms| time_ms > self.bound.published_ms);
+            self.later.is_republished |= row.has_late_record && retention.has_commit_times
+                || row.time_ms.is_none_or(|time_ms| time_ms > self.bound.published_ms);
             return;
         }
         let verdict = self.bound.verdict(row.time_ms, retention.retained_ms, self.has_exact_times);

@@ -14,13 +14,16 @@ use crate::readback::{Extent, TopicReader, is_unknown};
 pub(super) struct Retention {
     /// It has deleted no record with a later timestamp, except by compaction.
     pub(super) retained_ms: i64,
-    /// The timestamp of its oldest record. An earlier one may have been deleted by hand, or with the topic.
+    /// The commit time of its very first record, or -1 if that is unknown. A deleted topic of its name may have had earlier ones.
     pub(super) first_ms: i64,
     pub(super) is_compacted: bool,
+    /// Whether a streamed record's timestamp is that of its commit.
+    pub(super) has_commit_times: bool,
 }
 
 impl Retention {
-    pub(super) const COMPLETE: Self = Self { retained_ms: -1, first_ms: -1, is_compacted: false };
+    pub(super) const COMPLETE: Self =
+        Self { retained_ms: -1, first_ms: -1, is_compacted: false, has_commit_times: true };
 }
 
 /// Visits the committed records from the first one of `from_ms` or later.
@@ -61,10 +64,13 @@ pub(super) async fn read(
         Some(first) if has_commit_times => first.timestamp_ms.min(expiry_ms),
         _ => expiry_ms,
     };
+    let first_ms = firsts.iter().filter(|it| it.offset.is_some()).map(|it| it.timestamp_ms).min();
     Ok(Retention {
         retained_ms: extent.truncated().map(retained_ms).max().unwrap_or(-1),
-        first_ms: firsts.iter().filter(|it| it.offset.is_some()).map(|it| it.timestamp_ms).min().unwrap_or(-1),
+        first_ms: first_ms.filter(|_| has_commit_times && extent.truncated().next().is_none()).unwrap_or(-1),
         is_compacted: settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")),
+        has_commit_times: has_commit_times
+            && settings.get("message.timestamp.type").is_none_or(|it| it == "CreateTime"),
     })
 }
 

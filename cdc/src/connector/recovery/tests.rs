@@ -47,26 +47,28 @@ fn a_superseded_row_is_skipped_only_in_a_compacted_topic_and_a_weak_order_is_rep
 
 #[test]
 fn a_row_before_a_published_one_is_reported_only_if_the_connector_may_have_skipped_it() {
-    let is_reported = |missing: Row, later: Row, may_have_skipped, first_ms| {
+    let is_reported = |missing: Row, later: Row, may_have_skipped, retention| {
         let mut judge = Judge { bound: BOUND, has_exact_order: true, may_have_skipped, ..Judge::default() };
-        let retention = Retention { first_ms, ..Retention::COMPLETE };
         judge.add(&Row { number: 1, is_found: true, ..later }, &retention);
         judge.add(&missing, &retention);
         assert!(judge.missing.contains(0));
         judge.risks.contains_key(&Risk::Reordered)
     };
     let row = Row { key: 1, time_ms: Some(NOW), ..Row::default() };
+    let since = |first_ms| Retention { first_ms, ..Retention::COMPLETE };
     let at = |time_ms| Row { time_ms, ..row };
-    assert!(!is_reported(row, row, false, NOW - 1));
-    assert!(is_reported(row, row, false, NOW));
-    assert!(is_reported(row, row, true, 0));
+    assert!(!is_reported(row, row, false, since(NOW - 1)));
+    assert!(is_reported(row, row, false, since(NOW)));
+    assert!(is_reported(row, row, true, since(0)));
     for missing in [Row { has_letter: true, ..row }, Row { is_id_taken: true, ..row }, at(Some(NOW - DAY_MS)), at(None)]
     {
-        assert!(is_reported(missing, row, false, 0), "{missing:?}");
+        assert!(is_reported(missing, row, false, since(0)), "{missing:?}");
     }
     for later in [Row { has_late_record: true, ..row }, at(Some(BOUND.published_ms + 1)), at(None)] {
-        assert!(is_reported(row, later, false, 0), "{later:?}");
+        assert!(is_reported(row, later, false, since(0)), "{later:?}");
     }
+    let without_commit_times = Retention { has_commit_times: false, ..Retention::COMPLETE };
+    assert!(!is_reported(row, Row { has_late_record: true, ..row }, false, without_commit_times));
 }
 
 #[test]
