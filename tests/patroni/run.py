@@ -91,6 +91,14 @@ class Node(Program):
             if replica.info.server_version >= 170000:
                 wait_for(f"the slot on {self.name}", lambda: replica.execute(synced).fetchall(), seconds=240, pause=1)
 
+    def until_settled(self):
+        """Waits out the cycle after this primary has created its replica's slot, in which it drops unknown slots."""
+        with psycopg.connect(f"postgresql://postgres@{self.address}/postgres", autocommit=True) as primary:
+            wait_for("the replica's slot", lambda: primary.execute("SELECT 1 FROM pg_replication_slots").fetchall())
+        cycle = "the leader with the lock"
+        before = self.log.read_text().count(cycle)
+        wait_for("two cycles of Patroni", lambda: self.log.read_text().count(cycle) >= before + 2, pause=1)
+
     def request(self, action, **body):
         wait_for(f"a {action} of {self.name}", lambda: http(f"{self.api}/{action}", body), pause=2)
 
@@ -177,7 +185,9 @@ def play(stack, folder, version, arguments):
     for name, role in (("first", "primary"), ("second", "replica")):
         nodes.append(stack.enter_context(Node(folder / name, etcd, version, arguments.dynamic)))
         nodes[-1].until(role)
-    (first, second), service = nodes, Service(stack, arguments.pillion, folder, nodes)
+    first, second = nodes
+    first.until_settled()
+    service = Service(stack, arguments.pillion, folder, nodes)
     service.check("the start")
     # A connector can recover only after it has stored its first horizon.
     [(system,)] = service.query("SELECT system_identifier FROM pg_control_system()")
