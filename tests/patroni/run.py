@@ -55,7 +55,7 @@ class Node(Program):
         if version == 18:
             parameters |= {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
             if not self.binaries.exists():
-                self.binaries = Path(os.environ["POSTGRES_VERSIONS"], "upgrade/bin")
+                self.binaries = Path(os.environ["POSTGRES_VERSIONS"], "upgrade-18/bin")
         dcs = {"ttl": 20, "loop_wait": 2, "retry_timeout": 8, **dynamic}
         dcs["postgresql"] = {"use_pg_rewind": True, "parameters": parameters}
         configuration = {

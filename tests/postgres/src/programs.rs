@@ -24,11 +24,18 @@ pub(crate) fn find_version(major: u32) -> Result<PathBuf> {
         })
 }
 
-/// The bin directory of version 18 with `pg_upgrade`: Debian's, or that of `versions/fetch-upgrade.sh`.
-pub(crate) fn find_upgrade() -> Option<PathBuf> {
-    [PathBuf::from("/usr/lib/postgresql/18/bin"), fetched_versions().join("upgrade/bin")]
-        .into_iter()
-        .find(|binaries| binaries.join("pg_upgrade").exists())
+/// The bin directories of two major versions that come from one source.
+pub(crate) struct UpgradePair {
+    pub(crate) old: PathBuf,
+    pub(crate) new: PathBuf,
+}
+
+/// The versions of `versions/fetch-upgrade.sh`, if it could install them.
+pub(crate) fn find_upgrade_pair() -> Option<UpgradePair> {
+    let old = fetched_versions().join("upgrade-15/bin");
+    let new = fetched_versions().join("upgrade-18/bin");
+    let is_installed = old.join("pg_upgrade").exists() && new.join("pg_upgrade").exists();
+    is_installed.then_some(UpgradePair { old, new })
 }
 
 fn fetched_versions() -> PathBuf {

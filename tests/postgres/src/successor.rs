@@ -1,16 +1,30 @@
 //! Moves a server's data to a new cluster, with `pg_upgrade` or a dump. The server must have its client programs.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
-use crate::programs::{as_user, find_upgrade, give_to, readable_directory, run};
+use crate::programs::{as_user, find_binaries, find_upgrade_pair, give_to, readable_directory, run};
 use crate::{HeldPort, Server, launch};
+
+const LOG_LINES_SHOWN: usize = 25;
+
+/// Starts a server that [`Server::upgrade`] takes from version 15 to 18, if `make test-needs` could install both.
+pub async fn start_upgradable(settings: &[&str]) -> Result<Server> {
+    let binaries = match find_upgrade_pair() {
+        Some(pair) => pair.old,
+        None => find_binaries()?,
+    };
+    Server::create(binaries, settings).await
+}
 
 impl Server {
     /// Stops this server and starts the result of `pg_upgrade`, which has no replication slots. None may be in use.
     ///
-    /// The new version is 18 if `make test-needs` could install its `pg_upgrade`, and otherwise this server's.
+    /// The new version is 18 if `make test-needs` has installed it from the same source as this server's version.
+    /// Otherwise the version stays the same, because a build may refuse the catalog of another source's build.
     pub async fn upgrade(&mut self) -> Result<Server> {
         let client = self.connect().await?;
         // From version 17, pg_upgrade refuses a slot that has not read everything.
@@ -20,7 +34,11 @@ impl Server {
         let has_checksums: bool = client.query_one("SELECT current_setting('data_checksums')::bool", &[]).await?.get(0);
         self.stop().await?;
 
-        let (binaries, user) = (find_upgrade().unwrap_or_else(|| self.binaries.clone()), self.user.as_deref());
+        let binaries = match find_upgrade_pair() {
+            Some(pair) if pair.old == self.binaries => pair.new,
+            _ => self.binaries.clone(),
+        };
+        let user = self.user.as_deref();
         let (folder, port) = (readable_directory("pillion-test-postgres-")?, HeldPort::any()?);
         let (data, number) = (folder.path().join("data"), port.address().port());
         give_to(user, folder.path())?;
@@ -33,7 +51,8 @@ impl Server {
         let mut upgrade = as_user(user, &binaries.join("pg_upgrade"));
         upgrade.current_dir(folder.path()).args(["--no-sync", "--username=postgres", "-o", "-c wal_level=logical"]);
         upgrade.args([format!("--old-port={}", self.port()), format!("--new-port={number}")]);
-        run(upgrade.arg("-b").arg(&self.binaries).arg("-d").arg(self.data()).arg("-D").arg(&data))?;
+        upgrade.arg("-b").arg(&self.binaries).arg("-d").arg(self.data()).arg("-D").arg(&data);
+        run(&mut upgrade).with_context(|| format!("pg_upgrade failed{}", upgrade_logs(folder.path())))?;
         let process = launch(&binaries, user, &data, number, &self.settings).await?;
         Ok(Server { binaries, user: self.user.clone(), folder, port, settings: self.settings.clone(), process })
     }
@@ -49,4 +68,21 @@ impl Server {
         run(Command::new(self.binaries.join("pg_restore")).args(["--exit-on-error", "-d", &copy.url()]).arg(&dump))?;
         Ok(copy)
     }
+}
+
+/// The last lines of each log and report below `directory`. `pg_upgrade` only names them, and they are deleted with the cluster.
+fn upgrade_logs(directory: &Path) -> String {
+    let mut logs = String::new();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            logs += &upgrade_logs(&path);
+        } else if path.extension().is_some_and(|extension| extension == "log" || extension == "txt") {
+            let text = fs::read_to_string(&path).unwrap_or_else(|error| error.to_string());
+            let lines: Vec<&str> = text.trim_end().lines().collect();
+            let tail = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
+            logs += &format!("\n\n{} ends with:\n{tail}", entry.file_name().display());
+        }
+    }
+    logs
 }

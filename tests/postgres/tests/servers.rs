@@ -78,3 +78,13 @@ async fn every_cluster_has_its_own_system_identifier() -> Result<()> {
     assert_ne!(value(&first.connect().await?, query).await?, value(&second.connect().await?, query).await?);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_failed_upgrade_shows_the_report_of_pg_upgrade() -> Result<()> {
+    let mut server = pillion_test_postgres::internal::start_upgradable(&[]).await?;
+    // pg_upgrade refuses this type, and names the column only in a file.
+    server.connect().await?.batch_execute("CREATE TABLE handlers (callback regproc)").await?;
+    let error = server.upgrade().await.err().map(|error| format!("{error:#}")).unwrap_or_default();
+    assert!(error.contains("public.handlers.callback"), "{error}");
+    Ok(())
+}

@@ -1,11 +1,15 @@
 #!/usr/bin/env bash
-# Installs PostgreSQL 18 with pg_upgrade, which the builds of fetch.sh lack, from conda-forge. src/programs.rs finds it.
+# Installs both versions of the upgrade tests from conda-forge, where src/programs.rs finds them. The builds of fetch.sh lack
+# pg_upgrade, and a distribution's patches can write a catalog that another source's build refuses.
 set -euo pipefail
-prefix=${POSTGRES_VERSIONS:-/var/tmp/pillion-postgres-versions}/upgrade
-[[ -x /usr/lib/postgresql/18/bin/pg_upgrade || -x $prefix/bin/pg_upgrade ]] && exit 0
-if ! command -v micromamba >/dev/null; then
-  echo "micromamba is missing, so the tests run pg_upgrade between two clusters of the installed version" >&2
-  exit 0
-fi
+cache=${POSTGRES_VERSIONS:-/var/tmp/pillion-postgres-versions}
 umask 022
-micromamba create --quiet --yes --always-copy --prefix "$prefix" --channel conda-forge postgresql=18
+for version in 15 18; do
+  prefix=$cache/upgrade-$version
+  [[ -x $prefix/bin/pg_upgrade ]] && continue
+  if ! command -v micromamba >/dev/null; then
+    echo "micromamba is missing, so the tests run pg_upgrade between two clusters of the installed version" >&2
+    exit 0
+  fi
+  micromamba create --quiet --yes --always-copy --prefix "$prefix" --channel conda-forge "postgresql=$version"
+done

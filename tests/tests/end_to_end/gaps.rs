@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::{Rows, until_streaming};
 use pillion_test_kit::{Running, wait_for};
+use pillion_test_postgres::internal::start_upgradable;
 use serde_json::json;
 
 use crate::diagnosis::Scene;
@@ -39,7 +40,10 @@ pub(crate) async fn published(running: &Running, expected: impl IntoIterator<Ite
 
 /// A connector that has published event 1 and is stopped.
 pub(crate) async fn stopped(settings: &str) -> Result<Scene> {
-    let scene = Scene::new(settings).await?;
+    publish_and_stop(Scene::new(settings).await?).await
+}
+
+async fn publish_and_stop(scene: Scene) -> Result<Scene> {
     let mut running = scene.run("").await?;
     Rows::of("Bad Topic").insert(&scene.client).await?;
     rows(1..=1).insert(&scene.client).await?;
@@ -296,7 +300,8 @@ async fn a_row_with_a_published_serial_id_and_another_payload_is_reported() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_savepoint_does_not_make_an_upgrade_look_like_a_dump() -> Result<()> {
-    let mut scene = stopped(UNATTENDED).await?;
+    let scene = Scene::on(start_upgradable(&[]).await?, UNATTENDED).await?;
+    let mut scene = publish_and_stop(scene).await?;
     let mut running = scene.run("").await?;
     scene.client.batch_execute("begin; savepoint inner_part").await?;
     rows(2..=2).insert(&scene.client).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use pillion_test_kit::postgres::{Rows, until_streaming};
 use pillion_test_kit::{PATIENCE, Pillion, Program, Running, output, wait_for};
+use pillion_test_postgres::internal::start_upgradable;
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
@@ -32,11 +33,14 @@ struct Set {
 
 impl Set {
     async fn new() -> Result<Self> {
+        Self::on(Server::start().await?)
+    }
+
+    fn on(postgres: Server) -> Result<Self> {
         let node = |_| {
             let (listener, peer_listener) = (HeldPort::any()?, HeldPort::any()?);
             Ok(Node { data: tempfile::tempdir()?, listener, peer_listener, running: None })
         };
-        let postgres = Server::start().await?;
         Ok(Self { url: postgres.url(), postgres, nodes: (0..3).map(node).collect::<Result<_>>()?, logs: String::new() })
     }
 
@@ -239,7 +243,7 @@ async fn upgrade(set: &mut Set) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_set_ignores_a_clone_and_follows_pg_upgrade_without_a_repair() -> Result<()> {
-    let mut set = Set::new().await?;
+    let mut set = Set::on(start_upgradable(&[]).await?)?;
     let outcome = upgrade(&mut set).await;
     set.finish(outcome).await
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use pillion_test_postgres::Server;
+use pillion_test_postgres::internal::start_upgradable;
 use pillion_tests::proxy::Proxy;
 use rand::rngs::StdRng;
 use uuid::Uuid;
@@ -33,7 +34,7 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn create(name: &'static str, retention_ms: u64) -> Result<Self> {
-        let database = Server::start_with(&SETTINGS).await?;
+        let database = start_upgradable(&SETTINGS).await?;
         let (for_pillion, for_clients) = (Proxy::raw(address(&database)).await?, Proxy::raw(address(&database)).await?);
         let (records, lost, senders, workers) = Default::default();
         Ok(Self { name, retention_ms, database, records, lost, for_pillion, for_clients, senders, workers })
