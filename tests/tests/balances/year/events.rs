@@ -12,7 +12,7 @@ use rand::seq::SliceRandom;
 use tokio_postgres::Client;
 
 use super::outbox::{migrate, replay_late};
-use super::{RARE_KEYS, RETENTION_MS, Year, checks, command};
+use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
 use crate::workload::{KEYS, pause};
 
@@ -65,6 +65,11 @@ impl Event {
         events[1..].shuffle(random);
         events.swap(0, 3);
         Ok(events)
+    }
+
+    /// Whether it interrupts the flow of events.
+    pub(super) fn is_outage(self) -> bool {
+        !matches!(self, Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox)
     }
 }
 
@@ -135,32 +140,34 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
 }
 
 async fn upgrade(year: &mut Year) -> Result<()> {
-    extend_retention(year).await?;
     open_gap(year).await?;
     let upgraded = year.services[0].database.upgrade().await?;
     year.services[0].replace_database(upgraded);
-    maybe_interrupt(year).await?;
-    reset_retention(year).await
+    maybe_interrupt(year).await
 }
 
 async fn restore_dump(year: &mut Year) -> Result<()> {
     open_gap(year).await?;
     let service = &mut year.services[0];
     service.disconnect_clients().await?;
-    service.replace_database(service.database.restore_dump().await?);
+    let restored = service.database.restore_dump().await?;
+    // Without transaction ids, the recovery relies on `retention.ms` to tell expired records from missing ones.
+    retention::resume_expiry(year).await?;
+    year.services[0].replace_database(restored);
     maybe_interrupt(year).await
 }
 
-/// The volume is lost, and the restored backup is one for which PostgreSQL no longer retains WAL.
+/// The volume is lost, and the restored backup is one for which PostgreSQL no longer retains WAL. Pruning has deleted
+/// rows since that backup.
 async fn restore_broker(year: &mut Year) -> Result<()> {
-    extend_retention(year).await?;
-    // Pillion stops and asks if the backup is older than `outbox.retention.ms`, which a busy machine would reach.
-    year.services.iter_mut().for_each(|service| service.retention_ms *= 10);
-    year.reconfigure().await?;
+    // The last published row of the backup must be one that pruning keeps.
+    year.until_caught_up().await?;
     let records = year.services.each_ref().map(|service| service.records.clone());
     let back_up = command(&year.folder, "backup now --json --data-dir data");
     let older = back_up.json().await?;
     write_rare_key(year).await?;
+    let first_to_prune = year.services.iter().min_by_key(|service| service.retention_ms).context("no service")?;
+    retention::until_oldest_row_is_pruned(first_to_prune).await?;
     // The backup may also precede a recovery.
     match year.random.random_range(0..3) {
         0 => drop_slot(year).await?,
@@ -181,15 +188,11 @@ async fn restore_broker(year: &mut Year) -> Result<()> {
         until_none(&service.database, "pg_replication_slots WHERE active").await?;
     }
     year.pillion.restart_with(&["--resume-after-restore"])?;
-    maybe_interrupt(year).await?;
-    reset_retention(year).await?;
-    year.services.iter_mut().for_each(|service| service.retention_ms /= 10);
-    year.reconfigure().await
+    maybe_interrupt(year).await
 }
 
 /// The volume is lost twice, and pillion is merely started again.
 async fn lose_volume(year: &mut Year) -> Result<()> {
-    extend_retention(year).await?;
     // The records that have been noted must keep their offsets.
     command(&year.folder, "backup now --data-dir data").succeed().await?;
     for _ in 0..2 {
@@ -199,7 +202,7 @@ async fn lose_volume(year: &mut Year) -> Result<()> {
         std::fs::remove_dir_all(year.folder.path().join("data"))?;
         year.pillion.restart()?;
     }
-    reset_retention(year).await
+    Ok(())
 }
 
 /// Both are older than published events. One commits in the gap, and the other while the recovery waits for it.
@@ -221,7 +224,6 @@ async fn kill_recovery(year: &mut Year) -> Result<()> {
         let blocker = begin(year, "long1").await?;
         year.services[0].reconnect();
         until_some(&year.services[0].database, WAITING_SLOT).await?;
-        // On a busy machine, records could otherwise expire before they are noted.
         checks::read_topics(year).await?;
         if is_waiting {
             year.pillion.kill().await?;
@@ -254,23 +256,6 @@ async fn maybe_interrupt(year: &mut Year) -> Result<()> {
     }
     year.services[0].database.stop_immediately().await?;
     year.services[0].database.restart().await
-}
-
-/// On a busy machine, a slow event could otherwise last until unread records expire.
-async fn extend_retention(year: &Year) -> Result<()> {
-    set_retention(year, 10 * RETENTION_MS).await
-}
-
-async fn reset_retention(year: &mut Year) -> Result<()> {
-    year.until_caught_up().await?;
-    set_retention(year, RETENTION_MS).await
-}
-
-async fn set_retention(year: &Year, milliseconds: u64) -> Result<()> {
-    for service in &year.services {
-        year.client(&format!("topic alter {} --set retention.ms={milliseconds}", service.name)).succeed().await?;
-    }
-    Ok(())
 }
 
 /// Disconnects pillion, and commits events that it has not seen.

@@ -6,6 +6,7 @@
 mod checks;
 mod events;
 mod outbox;
+mod retention;
 mod service;
 
 use std::sync::Mutex;
@@ -24,7 +25,6 @@ use crate::workload::pause;
 use events::Event;
 use service::Service;
 
-const RETENTION_MS: u64 = 60_000;
 /// There are more partitions than busy keys, so some become empty.
 const SETTINGS: &str = "on.gap = 'recover'
     on.error = 'dead-letter'
@@ -45,6 +45,7 @@ struct Year {
     pillion: Node,
     /// The number of recoveries that had begun when events last flowed.
     recoveries: usize,
+    expiry_suspended_at: Option<Instant>,
     seed: u64,
     random: StdRng,
     listener: HeldPort,
@@ -107,7 +108,8 @@ impl Year {
             service.execute(&format!("SELECT deposit('rare' || n, n) FROM generate_series(1, {RARE_KEYS}) n")).await?;
         }
         let run = Pillion::server("run --config pillion.toml").current_dir(folder.path()).listen(address).data("data");
-        Ok(Self { services, pillion: Node::start(run)?, recoveries: 0, seed, random, listener, folder })
+        let pillion = Node::start(run)?;
+        Ok(Self { services, pillion, recoveries: 0, expiry_suspended_at: None, seed, random, listener, folder })
     }
 
     async fn play(&mut self) -> Result<()> {
@@ -121,20 +123,17 @@ impl Year {
             pause(self.random.random_range(0..3000)).await;
             let step = format!("{event:?} in {}", self.services[0].name);
             println!("seed {}, {:.1?}: {step}", self.seed, started.elapsed());
+            if event.is_outage() {
+                retention::begin_outage(self).await.with_context(|| format!("before {step}"))?;
+            }
             event.occur(self).await.with_context(|| format!("during {step}"))?;
-            self.until_caught_up().await.with_context(|| format!("after {step}"))?;
+            let caught_up =
+                if event.is_outage() { retention::end_outage(self).await } else { self.until_caught_up().await };
+            caught_up.with_context(|| format!("after {step}"))?;
         }
         let effects = checks::histories(self).await?;
         println!("seed {}, {:.1?}: {effects} effects are correct", self.seed, started.elapsed());
         checks::problems(self).await
-    }
-
-    /// Restarts pillion with the services' current settings.
-    async fn reconfigure(&mut self) -> Result<()> {
-        self.pillion.kill().await?;
-        write_settings(&self.folder, &self.listener, &self.services)?;
-        self.pillion.restart()?;
-        self.until_caught_up().await
     }
 
     /// Waits until events flow in both directions, and notes the topics' records before they expire.
@@ -168,8 +167,9 @@ impl Year {
 fn write_settings(folder: &TempDir, listener: &HeldPort, services: &[Service; 2]) -> Result<()> {
     let sections = [0, 1].map(|at| services[at].sections(&services[1 - at])).concat();
     let address = listener.address();
+    let retention_ms = retention::TOPIC_RETENTION.as_millis();
     let settings =
-        format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {RETENTION_MS}\n{SETTINGS}{sections}");
+        format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {retention_ms}\n{SETTINGS}{sections}");
     Ok(std::fs::write(folder.path().join("pillion.toml"), settings)?)
 }
 

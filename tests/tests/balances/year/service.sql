@@ -15,3 +15,15 @@ BEGIN
 END $$;
 CREATE TRIGGER shorten_hour BEFORE INSERT ON received_events_checkpoints
 FOR EACH ROW WHEN (isfinite(NEW.hour)) EXECUTE FUNCTION shorten_hour();
+
+-- A row that was written during an outage does not expire until the outage ends; see retention.rs. A row that pillion
+-- deletes before its retention has passed is not protected.
+CREATE TABLE outage (began_at timestamptz, retention interval);
+CREATE FUNCTION keep_during_outage() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN
+    IF EXISTS (SELECT FROM public.outage WHERE OLD.created_at BETWEEN began_at AND now() - retention) THEN
+        RETURN NULL;
+    END IF;
+    RETURN OLD;
+END $$;
+CREATE TRIGGER keep_during_outage BEFORE DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION keep_during_outage();

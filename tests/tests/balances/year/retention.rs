@@ -1,0 +1,67 @@
+//! Keeps an outage within the retentions, however slow the machine is.
+//!
+//! Real retentions are days long, and pillion rightly stops if an outage outlasts them. This year's are about a minute, so
+//! the time that an outage takes must not count against them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use pillion_test_kit::{PATIENCE, wait_for};
+use tokio::net::TcpStream;
+
+use super::Year;
+use super::service::Service;
+use crate::databases::count;
+use crate::workload::pause;
+
+pub(super) const TOPIC_RETENTION: Duration = Duration::from_secs(60);
+const SUSPENDED_RETENTION: Duration = Duration::from_secs(86_400);
+
+/// Suspends the expiry of records. Pruning continues, but a trigger in `service.sql` keeps the rows written from now on.
+pub(super) async fn begin_outage(year: &mut Year) -> Result<()> {
+    set_topic_retention(year, SUSPENDED_RETENTION).await?;
+    year.expiry_suspended_at = Some(Instant::now());
+    for service in &year.services {
+        service.execute(&format!("INSERT INTO outage VALUES (now(), '{} ms')", service.retention_ms)).await?;
+    }
+    Ok(())
+}
+
+/// Lets expiry continue from the record at which it was suspended, so that it runs beside the recovery.
+pub(super) async fn resume_expiry(year: &mut Year) -> Result<()> {
+    let Some(suspended_at) = year.expiry_suspended_at.take() else { return Ok(()) };
+    wait_for("the broker to listen", || async { Ok(TcpStream::connect(year.listener.address()).await.ok()) }).await?;
+    set_topic_retention(year, TOPIC_RETENTION + suspended_at.elapsed()).await
+}
+
+/// Returns to the usual retentions, once the outage's events have been delivered and noted.
+pub(super) async fn end_outage(year: &mut Year) -> Result<()> {
+    resume_expiry(year).await?;
+    year.until_caught_up().await?;
+    for service in &year.services {
+        service.execute("DELETE FROM outage").await?;
+    }
+    set_topic_retention(year, TOPIC_RETENTION).await
+}
+
+/// Waits until pruning has deleted the oldest row that precedes the current outage.
+pub(super) async fn until_oldest_row_is_pruned(service: &Service) -> Result<()> {
+    let query = "SELECT min(created_at)::text FROM outbox";
+    let oldest: String = service.database.connect().await?.query_one(query, &[]).await?.get(0);
+    let rows = format!("outbox, outage WHERE created_at <= '{oldest}' AND created_at < outage.began_at");
+    // The row must reach its retention, and a prune that an earlier event has interrupted may wait for a minute.
+    let deadline = Instant::now() + 4 * PATIENCE;
+    while count(&service.database, &rows).await? > 0 {
+        ensure!(Instant::now() < deadline, "{} is not pruned", service.name);
+        pause(500).await;
+    }
+    Ok(())
+}
+
+async fn set_topic_retention(year: &Year, retention: Duration) -> Result<()> {
+    for service in &year.services {
+        let alter = format!("topic alter {} --set retention.ms={}", service.name, retention.as_millis());
+        year.client(&alter).succeed().await?;
+    }
+    Ok(())
+}
