@@ -244,7 +244,7 @@ test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba 
 
 cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
 	$(CARGO) build --package pillion --package pillion-tests --bins
-	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2
+	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2 --skip disk_full::
 	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
 
 from-debezium: ## Migrate from a running Debezium to pillion and back, under load

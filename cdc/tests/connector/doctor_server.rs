@@ -13,7 +13,10 @@ use crate::{config, server_version, start};
 
 /// A server with these settings, made ready by `outbox init`.
 async fn ready(settings: &[&str]) -> Result<(Server, Client, ConnectorConfig)> {
-    let server = Server::start_with(settings).await?;
+    set_up(Server::start_with(settings).await?).await
+}
+
+async fn set_up(server: Server) -> Result<(Server, Client, ConnectorConfig)> {
     let client = server.connect().await?;
     let config = config(&server);
     outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
@@ -80,11 +83,12 @@ async fn a_slot_that_the_next_checkpoint_takes_is_warned_of_while_there_is_time(
 
 #[tokio::test]
 async fn a_time_after_which_idle_slots_are_given_up_is_warned_of_where_there_is_one() -> Result<()> {
-    let (_server, client, config) = ready(&["max_slot_wal_keep_size=1GB"]).await?;
-    if server_version(&client).await? < 18 {
-        assert_says(&config, Check::Settings, Verdict::Passed, "").await;
-        return Ok(());
-    }
+    let settings = ["max_slot_wal_keep_size=1GB"];
+    let (_server, _, config) = ready(&settings).await?;
+    assert_says(&config, Check::Settings, Verdict::Passed, "").await;
+
+    // The timeout exists from version 18.
+    let (_server, client, config) = set_up(Server::start_version(18, &settings).await?).await?;
     client.batch_execute("alter system set idle_replication_slot_timeout = '10min'").await?;
     client.batch_execute("select pg_reload_conf()").await?;
     while of(&config, Check::Settings).await[0].verdict == Verdict::Passed {}

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use pillion_test_kit::{PATIENCE, Pillion, Program, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::cluster::{Kind, pillion_command};
+use pillion_tests::cluster::pillion_command;
 use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::Writers;
@@ -21,19 +21,23 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` where the machine allows no mount namespaces.
-    async fn at(folder: &Path) -> Result<Option<Self>> {
+    /// Fails where the machine allows no mount namespaces.
+    async fn at(folder: &Path) -> Result<Self> {
         let script =
             format!("mount -t tmpfs -o size=24m tmpfs '{}' && echo ready && exec sleep infinity", folder.display());
         let mut command = Command::new("unshare");
         if !rustix::process::geteuid().is_root() {
             command.args(["--map-root-user", "--user"]);
         }
-        command.args(["--mount", "sh", "-c", &script]).stdin(Stdio::null()).stderr(Stdio::null());
-        let Ok(mut holder) = command.stdout(Stdio::piped()).kill_on_drop(true).spawn() else { return Ok(None) };
+        command.args(["--mount", "sh", "-c", &script]).stdin(Stdio::null());
+        let mut holder = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().context("cannot run unshare")?;
         let mut line = String::new();
         BufReader::new(holder.stdout.take().context("standard output is piped")?).read_line(&mut line).await?;
-        Ok((line == "ready\n").then_some(Self { holder }))
+        ensure!(
+            line == "ready\n",
+            "cannot mount a file system in a new namespace. Allow unprivileged user namespaces, or run this test as root"
+        );
+        Ok(Self { holder })
     }
 
     /// A command that runs in the namespace.
@@ -57,15 +61,8 @@ impl SmallDisk {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_of_the_broker_loses_and_repeats_nothing_once_there_is_room() -> Result<()> {
-    if !matches!(Kind::first()?, Kind::Pillion) {
-        eprintln!("not tested: a Kafka whose disk is full ends");
-        return Ok(());
-    }
     let folder = tempfile::tempdir()?;
-    let Some(disk) = SmallDisk::at(folder.path()).await? else {
-        eprintln!("not tested: mount namespaces are not allowed here");
-        return Ok(());
-    };
+    let disk = SmallDisk::at(folder.path()).await?;
     let postgres = Server::start().await?;
     let (port, behind) = (HeldPort::any()?, HeldPort::any()?);
     let proxy = Proxy::kafka(behind.address()).await?;
@@ -103,7 +100,7 @@ async fn a_full_disk_of_the_broker_loses_and_repeats_nothing_once_there_is_room(
 #[ignore = "needs root"]
 async fn as_root_a_resynchronization_that_would_fill_the_disk_is_only_reported() -> Result<()> {
     let (folder, postgres) = (tempfile::tempdir()?, Server::start().await?);
-    let disk = SmallDisk::at(folder.path()).await?.context("mount namespaces are not allowed")?;
+    let disk = SmallDisk::at(folder.path()).await?;
     let advertised = HeldPort::any()?;
     let proxy = Proxy::kafka(advertised.address()).await?;
     let command =
