@@ -4,6 +4,7 @@
 //! consumers must see exactly what was acknowledged. `PILLION_STORIES` sets the number of runs.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -19,6 +20,8 @@ use super::producer::{ID, Identity, add, add_offsets, end_with, find_coordinator
 use crate::support::{Client, create_topic, eventually, list_offset, producer_id};
 
 const STORIES: u64 = 40;
+/// The runs of the short tier.
+const FIRST_STORIES: Range<u64> = 0..4;
 const ROUNDS: i64 = 12;
 const PLAIN: &str = "events";
 const COMPACTED: &str = "latest";
@@ -205,14 +208,13 @@ fn transactional_offset((producer_id, producer_epoch): Identity, committed_offse
 }
 
 /// Runs the workload once without a fault, then with `arm` called for a seeded one of its disk operations.
-fn run_stories(first_seed: u64, arm: impl Fn(&mut Workload, u64)) {
+fn run_stories(first_seed: u64, stories: Range<u64>, arm: impl Fn(&mut Workload, u64)) {
     let mut workload = Workload::new(first_seed);
     let before = workload.machine.disk.operations();
     workload.run();
     let operations = workload.machine.disk.operations() - before;
     workload.check();
-    let stories = std::env::var("PILLION_STORIES").map_or(STORIES, |count| count.parse().expect("is a number"));
-    for seed in first_seed..first_seed + stories {
+    for seed in stories.map(|story| first_seed + story) {
         let mut workload = Workload::new(seed);
         let operation = workload.machine.disk.operations() + workload.random.random_range(1..=operations);
         println!("seed {seed}: a fault at disk operation {operation}");
@@ -222,15 +224,38 @@ fn run_stories(first_seed: u64, arm: impl Fn(&mut Workload, u64)) {
     }
 }
 
+fn run_power_cuts(stories: Range<u64>) {
+    run_stories(0, stories, |workload, operation| workload.machine.disk.cut_power_at(operation));
+}
+
+fn run_failed_operations(stories: Range<u64>) {
+    run_stories(1 << 32, stories, |workload, operation| {
+        workload.machine.disk.fail_nth_operation(operation);
+        workload.failing = Some(operation);
+    });
+}
+
+fn further_stories() -> Range<u64> {
+    let end = std::env::var("PILLION_STORIES").map_or(STORIES, |count| count.parse().expect("is a number"));
+    FIRST_STORIES.end..end
+}
+
 #[test]
 fn a_power_cut_loses_nothing_acknowledged_and_tears_no_transaction() {
-    run_stories(0, |workload, operation| workload.machine.disk.cut_power_at(operation));
+    run_power_cuts(FIRST_STORIES);
+}
+
+#[test]
+fn a_power_cut_loses_nothing_with_further_seeds() {
+    run_power_cuts(further_stories());
 }
 
 #[test]
 fn a_failed_disk_operation_loses_nothing_acknowledged_and_tears_no_transaction() {
-    run_stories(1 << 32, |workload, operation| {
-        workload.machine.disk.fail_nth_operation(operation);
-        workload.failing = Some(operation);
-    });
+    run_failed_operations(FIRST_STORIES);
+}
+
+#[test]
+fn a_failed_disk_operation_loses_nothing_with_further_seeds() {
+    run_failed_operations(further_stories());
 }

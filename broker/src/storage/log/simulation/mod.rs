@@ -28,8 +28,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// Stories that every test run tells.
+/// The number of seeds in the whole test suite, and in its short tier.
 const SEEDS: u64 = 2_000;
+const FIRST_SEEDS: u64 = 200;
 
 /// Runs `count` stories from the seed `first` on, on all processors, and gives up after `failures_max` failures.
 fn tell(first: u64, count: u64, failures_max: usize) {
@@ -69,7 +70,12 @@ fn holds(seed: u64) -> bool {
 
 #[test]
 fn a_log_keeps_its_promises_whatever_the_disk_does() {
-    tell(0, SEEDS, 1);
+    tell(0, FIRST_SEEDS, 1);
+}
+
+#[test]
+fn a_log_keeps_its_promises_with_further_seeds() {
+    tell(FIRST_SEEDS, SEEDS - FIRST_SEEDS, 1);
 }
 
 /// `PILLION_SIMULATE` is one seed, or a first seed and a plus to run without end. With `PILLION_STORIES`, it is the first
