@@ -29,12 +29,14 @@ const SLEEPING_TESTS: &[(&str, &str)] = &[
 
 /// The token `unsafe`; not the word in a comment, nor in a lint's name.
 fn has_unsafe(source: &str) -> bool {
-    any(tokens(source), false, &|word| word.name == "unsafe")
+    // Searching the text is far quicker than tokenizing it.
+    source.contains("unsafe") && any(tokens(source), false, &|word| word.name == "unsafe")
 }
 
 /// A call of anything that is called `sleep`, but for the pause between two looks at a condition: inside a loop.
 fn has_lucky_sleep(source: &str) -> bool {
-    any(tokens(source), false, &|word| word.name == "sleep" && word.is_called && !word.is_looped)
+    source.contains("sleep")
+        && any(tokens(source), false, &|word| word.name == "sleep" && word.is_called && !word.is_looped)
 }
 
 /// A name in a source.

@@ -30,18 +30,18 @@ impl Functions {
 
 impl<'ast> Visit<'ast> for Functions {
     fn visit_item_fn(&mut self, function: &'ast syn::ItemFn) {
-        self.add(&function.sig, function.block.span());
+        self.add(&function.sig, function.block.brace_token.span.close());
         visit::visit_item_fn(self, function);
     }
 
     fn visit_impl_item_fn(&mut self, function: &'ast syn::ImplItemFn) {
-        self.add(&function.sig, function.block.span());
+        self.add(&function.sig, function.block.brace_token.span.close());
         visit::visit_impl_item_fn(self, function);
     }
 
     fn visit_trait_item_fn(&mut self, function: &'ast syn::TraitItemFn) {
         if let Some(body) = &function.default {
-            self.add(&function.sig, body.span());
+            self.add(&function.sig, body.brace_token.span.close());
         }
         visit::visit_trait_item_fn(self, function);
     }
