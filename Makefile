@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade test-live-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances test-workers test-migration-tools test-year test-patroni bench-recovery bench-backups test-s3
+.PHONY: help demo build test test-all test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade test-live-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances test-workers test-migration-tools test-year test-patroni bench-recovery bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -21,8 +21,11 @@ demo: ## Build and run the demo; ONCE=1 exits when it is done; PILLION=program, 
 build: ## Build the binary: target/release/pillion
 	$(CARGO) build --release --package pillion
 
-test: test-needs lint-text ## Install missing test dependencies, then run the linters and all tests
-	@CARGO="$(CARGO)" .ci/test
+test: test-needs lint-text ## Install missing test dependencies, then run the linters and the short tier of tests
+	@CARGO="$(CARGO)" .ci/test short
+
+test-all: test-needs lint-text ## Run the linters and both tiers of tests; PART=1/3 runs the first of three parts
+	@CARGO="$(CARGO)" PART="$(PART)" .ci/test all
 
 test-quick: ## Run the tests that need no PostgreSQL, Java or root, except the end-to-end ones; ONLY=part of a name
 	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
