@@ -6,20 +6,31 @@ BUILD := $(or $(CARGO_TARGET_DIR),target)
 # $(call with,kafka debezium) in front of a command fetches these peers and sets the variables that name them.
 with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
+# librdkafka would be optimised whatever the profile says.
+build-demo = CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga
+
+BENCH = $(BUILD)/release/pillion-bench
+
+# A Python that has `websockets`: Debian's own, as a rule.
+BROWSER_PYTHON ?= $(or $(shell for python in python3 /usr/bin/python3; do $$python -c 'import websockets' 2>/dev/null && echo $$python && break; done),python3)
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-all test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade test-live-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances test-workers test-migration-tools test-year test-patroni bench-recovery bench-backups test-s3
+
+##@ Build and run
+.PHONY: help demo build
 
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
+	@awk -F ':[^#]*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  %-22s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: ## Build and run the demo; ONCE=1 exits when it is done; PILLION=program, with `shop` beside it, skips the build; FAULT=payment-declined|out-of-stock|db-paused|slow-payment|duplicate-events|poison
-	@# librdkafka would be optimised whatever the profile says.
-	$(if $(PILLION),,CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga)
+	$(if $(PILLION),,$(build-demo))
 	@$(or $(PILLION),$(BUILD)/demo/pillion) demo $(if $(filter-out 0 no false,$(ONCE)),--once) $(if $(FAULT),--fault=$(FAULT)) $(DEMO_FLAGS)
 
-build: ## Build the binary: target/release/pillion
+build: ## Build the optimized binary for production: target/release/pillion
 	$(CARGO) build --release --package pillion
+
+##@ Everyday checks
+.PHONY: test test-all test-quick test-named test-needs lint-text lint format generated api
 
 test: test-needs lint-text ## Install missing test dependencies, then run the linters and the short tier of tests
 	@CARGO="$(CARGO)" .ci/test short
@@ -30,8 +41,8 @@ test-all: test-needs lint-text ## Run the linters and both tiers of tests; PART=
 test-quick: ## Run the tests that need no PostgreSQL, Java or root, except the end-to-end ones; ONLY=part of a name
 	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
 
-api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
-	@CARGO="$(CARGO)" .ci/test api
+test-named: ## Run the tests of either tier whose names contain a text, without the other checks; ONLY="pruning:: year::"
+	@CARGO="$(CARGO)" .ci/test named $(ONLY)
 
 test-needs: ## Install the test dependencies (as root on Debian; elsewhere list the missing ones) and fetch PostgreSQL 18
 	@bash .ci/test-needs
@@ -55,12 +66,11 @@ generated: ## Regenerate the committed files: docs/configuration.md and the depe
 	$(CARGO) run --package pillion -- config keys --markdown > $(BUILD)/configuration.md
 	mv $(BUILD)/configuration.md docs/configuration.md
 
-package-files: ## Write completions and manual pages for packages to target/package-files; PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
-	mkdir -p target/package-files
-	$(or $(PILLION),$(BUILD)/release/pillion) generate man target/package-files/man
-	for shell in bash zsh fish; do \
-		$(or $(PILLION),$(BUILD)/release/pillion) generate completions $$shell > target/package-files/pillion.$$shell; done
+api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
+	@CARGO="$(CARGO)" .ci/test api
+
+##@ Packages and releases
+.PHONY: dist deb static package-files release-data test-packages test-upgrade test-live-upgrade
 
 dist: ## Build an archive, a Debian package, a Python wheel and npm packages in target/dist; PILLION=program skips the build; SHOP=program, NPM_SCOPE=@name
 	@test -n "$(PILLION)" || $(CARGO) build --release --locked --package pillion
@@ -69,17 +79,222 @@ dist: ## Build an archive, a Debian package, a Python wheel and npm packages in 
 deb: package-files ## Build only the Debian package, in target/debian; PILLION=program
 	python3 -B packages/dist.py $(or $(PILLION),$(BUILD)/release/pillion) target/debian --only deb
 
+static: ## Build a statically linked binary with musl; TARGET=x86_64-unknown-linux-musl; needs musl-tools
+	$(CARGO) build --release --locked --package pillion --target $(or $(TARGET),x86_64-unknown-linux-musl)
+
+package-files: ## Write completions and manual pages for packages to target/package-files; PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	mkdir -p target/package-files
+	$(or $(PILLION),$(BUILD)/release/pillion) generate man target/package-files/man
+	for shell in bash zsh fish; do \
+		$(or $(PILLION),$(BUILD)/release/pillion) generate completions $$shell > target/package-files/pillion.$$shell; done
+
+release-data: ## Write this release's data directory, node and replica set for upgrade tests; run it once, before tagging
+	$(CARGO) build --package pillion
+	$(CARGO) test --package pillion-tests --test recovery -- --ignored --nocapture writes_the_directory
+	python3 tests/tests/recovery/write_node.py $(BUILD)/debug/pillion \
+		tests/tests/recovery/nodes/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
+	python3 tests/tests/recovery/write_replica_set.py $(BUILD)/debug/pillion \
+		tests/tests/recovery/replica_sets/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
+
 test-packages: ## Install each package in an empty directory, and test the pytest fixtures and the npm helper; PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	python3 -B tests/packages/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
+test-upgrade: ## Start this build on the data directories, databases and replica sets of earlier releases; needs pg_resetwal
+	$(CARGO) build --package pillion
+	$(CARGO) test --package pillion-tests --test recovery -- releases
+
+test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PILLION=program
+	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY))
+
+##@ Longer tests of the broker
+.PHONY: simulate simulate-replicas replica-faults soak fuzz test-portable test-s3
+
+simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run; STORIES=n runs so many
+	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
+		log::simulation::stories_without_end
+
+simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
+	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
+		--test-threads=1 membership::
+
+replica-faults: test-needs ## Check a replica set's clients for anomalies under kills, partitions, damaged disks and failovers; needs root; FAULTS=1000, SEED=n, JOBS=2; BEFORE=program upgrades from it first
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	python3 tests/replicas/run.py $(or $(PILLION),$(BUILD)/release/pillion) --faults $(or $(FAULTS),1000) --jobs $(or $(JOBS),2) \
+		$(if $(SEED),--seed $(SEED)) $(if $(BEFORE),--before $(BEFORE)) $(REPLICA_FAULTS_FLAGS)
+
+soak: test-needs ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed load, share groups, a connector and SIGKILL; needs root; SEED=1, ROUNDS=30
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	PILLION="$(abspath $(or $(PILLION),$(BUILD)/release/pillion))" SEED="$(SEED)" ROUNDS="$(or $(ROUNDS),30)" \
+		$(CARGO) test --workspace --test soak -- --ignored --nocapture
+
+fuzz: ## Fuzz the parsers of external input, one minute each; needs g++; FUZZ_SECONDS=60, FUZZ_TARGETS=names
+	@CARGO="$(CARGO)" FUZZ_SECONDS="$(FUZZ_SECONDS)" FUZZ_TARGETS="$(FUZZ_TARGETS)" bash fuzz/run.sh
+
+test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
+	$(CARGO) test --package pillion-broker --features portable
+
+test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba installs; RCLONE=program uses another
+	@test -n "$(RCLONE)" -o -x $(BUILD)/rclone/bin/rclone || micromamba create --quiet --yes --prefix $(abspath $(BUILD))/rclone --channel conda-forge rclone
+	$(CARGO) build --workspace --bin pillion --test backups
+	RCLONE="$(or $(RCLONE),$(abspath $(BUILD))/rclone/bin/rclone)" $(CARGO) test --workspace --test backups -- --include-ignored s3::
+
+##@ Longer tests of the connector and subscriptions
+.PHONY: test-postgres test-setups test-balances test-year test-patroni test-growth chaos-cdc chaos-saga broker-away capture-kills capture-migrations
+
+test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
+
+test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture
+
+test-balances: test-needs ## Check subscriptions and scheduled events under seeded kills and failovers; SEEDS=0..10, ROUNDS=3, ONLY=part of a name, PILLION=program; ON_KAFKA=1 uses Apache Kafka
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
+		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
+		--nocapture --skip year:: $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
+
+test-year: test-needs ## Put one deployment through a seeded year of lost slots, failovers, upgrades and restores; SEEDS=0..10, JOBS=1, EVENTS=DropSlot,Upgrade, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..10)" JOBS="$(JOBS)" EVENTS="$(EVENTS)" PILLION="$(abspath $(PILLION))" \
+		$(CARGO) test --package pillion-tests --test balances -- --nocapture year::
+
+test-patroni: test-needs ## Install Patroni and etcd, and test a restart, two switchovers and a failover; needs micromamba; VERSIONS="15 18", PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/patroni/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(VERSIONS),--versions $(VERSIONS))
+
+test-growth: ## Check that memory, files, tables and backups level off over 30 periods; needs root; PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion)
+	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) --without-faults
+
+chaos-cdc: ## Randomly kill, stop, pause and disconnect the connector, broker and PostgreSQL; MINUTES=5, SEED=n; PEERS=1 adds Apache Kafka
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	@MINUTES="$(MINUTES)" SEED="$(SEED)" $(call with-if-asked,kafka) $(BUILD)/debug/chaos-cdc
+
+chaos-saga: ## Kill each saga service, the connector, broker and PostgreSQL at every saga step; MINUTES=n limits the run
+	$(CARGO) build --package pillion --package pillion-saga --bins
+	@MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test saga -- --ignored --nocapture
+
+broker-away: ## Test a one-hour broker outage while rows are written; MINUTES=n
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	AWAY_MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test crashes -- --ignored --nocapture broker_that_is_away_for_an_hour
+
+capture-kills: ## Kill a table connector amid random writes, DDL and snapshots, and check its topics; KILLS=1000, SEED=0
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(CARGO) test --package pillion-tests --test crashes -- --nocapture seeded_tables
+
+capture-migrations: test-needs ## Check that a copy of captured tables survives seeded migrations, restarts and kills; SEEDS=0..150, JOBS=24, VERSIONS="15 18", STEPS=write,kill, PILLION=program
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..150)" JOBS="$(or $(JOBS),24)" VERSIONS="$(VERSIONS)" STEPS="$(STEPS)" PILLION="$(abspath $(PILLION))" \
+		$(CARGO) test --package pillion-tests --test end_to_end -- --nocapture migrations::
+
+##@ Tests with Kafka, Debezium and their clients
+.PHONY: suites differential rebalances kafka-files mirror outgrow cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover schema-registry
+
+suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
+	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion
+	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)
+
+differential: ## Send the same requests, with the same users and ACLs, to pillion and Apache Kafka, and compare the answers; ONLY=sasl
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/differential/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ONLY),--only $(ONLY))
+
+rebalances: ## Run Java and librdkafka consumers of both group protocols through rebalances, migration and a killed broker
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/groups/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, then data directory round trips
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	$(call with,kafka) tests/clients/dump-log.sh $(or $(PILLION),$(BUILD)/debug/pillion)
+	$(call with,kafka) tests/clients/there-and-back.sh $(or $(PILLION),$(BUILD)/debug/pillion)
+	python3 tests/migration/adopt.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/migration/mirror.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+outgrow: ## Move the connector to a three-node Apache Kafka cluster and kill its leaders; SECURED=1
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	$(call with,kafka) python3 tests/outgrow/run.py $(if $(filter-out 0 no false,$(SECURED)),--secured) $(OUTGROW_FLAGS) $(or $(PILLION),$(BUILD)/debug/pillion)
+
+cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2 --skip disk_full::
+	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
+
+from-debezium: ## Migrate from a running Debezium to pillion and back, under load
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+outbox-differential: ## Compare an outbox's records with Debezium's under each converter, and replace the recording
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/debezium/converters.py $(or $(PILLION),$(BUILD)/debug/pillion) --record
+
+capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/capture/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(filter-out 0 no false,$(RECORD)),--record,--live) \
+		$(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka)
+
+capture-takeover: ## Take over the file and slot of a Debezium connector that captures tables, under load
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/capture/takeover.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+schema-registry: ## Capture a table in Avro through Apicurio Registry, and read it with Confluent's Python client
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/registry/run.sh $(or $(PILLION),$(BUILD)/debug/pillion)
+
+##@ Tests of the examples, the web console and deployments
+.PHONY: newcomer outbox-examples test-workers test-migration-tools trace-tests browser-tests test-testcontainers kubernetes kubernetes-updates
+
+newcomer: ## Follow the README to a first event and time each step; PILLION=program; CLONE=1 clones and builds first
+	@test -n "$(PILLION)$(CLONE)" || $(build-demo)
+	@python3 tests/newcomer/run.py $(if $(filter-out 0 no false,$(CLONE)),--clone,$(or $(PILLION),$(BUILD)/demo/pillion))
+
+outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java, SQLAlchemy, Django, Prisma; ONLY=go
+	$(CARGO) build --package pillion --package pillion-outbox-example
+	$(if $(ONLY),,$(CARGO) test --package pillion-outbox --features sqlx/runtime-tokio)
+	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
+		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
+
+test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, which fetches their drivers; ONLY=go
+	$(CARGO) build --package pillion
+	$(CARGO) test --package pillion-tests --test subscriptions -- --ignored workers::the_$(ONLY)
+
+test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/migration-tools/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(ONLY)
+
+trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jaeger, both built with Go
+	$(CARGO) build --package pillion --package pillion-saga --bins
+	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
+	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
+
+browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
+	$(CARGO) build --package pillion --package pillion-saga --bins
+	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
+	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
+	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))
+
 test-testcontainers: ## Run the Testcontainers image under the stock Kafka modules; needs Docker and kcat; ONLY="java python node go", PILLION=program
 	PILLION="$(PILLION)" tests/testcontainers/run.sh $(ONLY)
 
-static: ## Build a statically linked binary with musl; TARGET=x86_64-unknown-linux-musl; needs musl-tools
-	$(CARGO) build --release --locked --package pillion --target $(or $(TARGET),x86_64-unknown-linux-musl)
+kubernetes: ## Lint the Helm chart, and validate it and deploy/kubernetes against the Kubernetes schema; needs helm and a Python package index
+	bash tests/kubernetes/validate.sh
 
-BENCH = $(BUILD)/release/pillion-bench
+kubernetes-updates: ## Update the Helm chart under Kubernetes' StatefulSet controller; needs helm, kubectl, etcd and Kubernetes' servers; BEFORE=earlier chart
+	python3 tests/kubernetes/updates.py $(BEFORE)
+
+##@ Benchmarks
+.PHONY: build-bench bench bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-backups backlog
+
+build-bench: ## Build the optimized binary and the load generator
+	$(CARGO) build --release --package pillion --package pillion-bench
 
 bench: build-bench ## Benchmark the broker; PEERS=1 compares with Apache Kafka; QUICK=1 for a short run
 	@$(call with-if-asked,kafka) $(BENCH) suite --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_FLAGS)
@@ -110,20 +325,13 @@ bench-replicas: build-bench ## Benchmark a replica set beside three Apache Kafka
 	@$(call with,kafka) python3 tests/benchmarks/replicas.py $(BUILD)/release/pillion $(BENCH) --rounds $(or $(ROUNDS),3) \
 		$(if $(BEFORE),--before $(BEFORE)) $(if $(ONLY),--only $(ONLY))
 
-.PHONY: bench-overhead
 bench-overhead: ## Benchmark the cost to an idle database, and to commits on a shared, slow disk; needs root; ONLY="idle disk", PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@BENCHMARK=overhead.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
 
-.PHONY: bench-slow-disk test-growth
 bench-slow-disk: ## Benchmark latency with 2 ms more per sync, beside Debezium and a LISTEN/NOTIFY relay; ONLY="consumer worker", PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@export BENCHMARK=slow_disk.py; $(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
-
-test-growth: ## Check that memory, files, tables and backups level off over 30 periods; needs root; PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
-	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion)
-	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) --without-faults
 
 bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium and Kafka, COPY and plain outbox rows; needs root; ONLY="latency drain timers memory", ROUNDS=3, QUICK=1, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
@@ -146,186 +354,3 @@ bench-backups: ## Benchmark backup and restore beside cp, in 64 MiB; needs root 
 
 backlog: build-bench ## Write a large log under a memory limit, read it back and verify it; SIZE=18G
 	@$(BENCH) backlog --directory $(BUILD)/bench $(if $(SIZE),--size $(SIZE)) $(BACKLOG_FLAGS)
-
-# A Python that has `websockets`: Debian's own, as a rule.
-BROWSER_PYTHON ?= $(or $(shell for python in python3 /usr/bin/python3; do $$python -c 'import websockets' 2>/dev/null && echo $$python && break; done),python3)
-
-build-bench:
-	$(CARGO) build --release --package pillion --package pillion-bench
-
-simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run; STORIES=n runs so many
-	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
-		log::simulation::stories_without_end
-
-simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
-	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
-		--test-threads=1 membership::
-
-replica-faults: test-needs ## Check a replica set's clients for anomalies under kills, partitions, damaged disks and failovers; needs root; FAULTS=1000, SEED=n, JOBS=2; BEFORE=program upgrades from it first
-	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
-	python3 tests/replicas/run.py $(or $(PILLION),$(BUILD)/release/pillion) --faults $(or $(FAULTS),1000) --jobs $(or $(JOBS),2) \
-		$(if $(SEED),--seed $(SEED)) $(if $(BEFORE),--before $(BEFORE)) $(REPLICA_FAULTS_FLAGS)
-
-test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
-	$(CARGO) test --package pillion-broker --features portable
-
-soak: test-needs ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed load, share groups, a connector and SIGKILL; needs root; SEED=1, ROUNDS=30
-	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
-	PILLION="$(abspath $(or $(PILLION),$(BUILD)/release/pillion))" SEED="$(SEED)" ROUNDS="$(or $(ROUNDS),30)" \
-		$(CARGO) test --workspace --test soak -- --ignored --nocapture
-
-fuzz: ## Fuzz the parsers of external input, one minute each; needs g++; FUZZ_SECONDS=60, FUZZ_TARGETS=names
-	@CARGO="$(CARGO)" FUZZ_SECONDS="$(FUZZ_SECONDS)" FUZZ_TARGETS="$(FUZZ_TARGETS)" bash fuzz/run.sh
-
-trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jaeger, both built with Go
-	$(CARGO) build --package pillion --package pillion-saga --bins
-	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
-	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
-
-outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java, SQLAlchemy, Django, Prisma; ONLY=go
-	$(CARGO) build --package pillion --package pillion-outbox-example
-	$(if $(ONLY),,$(CARGO) test --package pillion-outbox --features sqlx/runtime-tokio)
-	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
-		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
-
-test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, which fetches their drivers; ONLY=go
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test subscriptions -- --ignored workers::the_$(ONLY)
-
-test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	tests/migration-tools/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(ONLY)
-
-test-upgrade: ## Start this build on the data directories, databases and replica sets of earlier releases; needs pg_resetwal
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test recovery -- releases
-
-test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PILLION=program
-	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY))
-
-release-data: ## Write this release's data directory, node and replica set for upgrade tests; run it once, before tagging
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test recovery -- --ignored --nocapture writes_the_directory
-	python3 tests/tests/recovery/write_node.py $(BUILD)/debug/pillion \
-		tests/tests/recovery/nodes/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
-	python3 tests/tests/recovery/write_replica_set.py $(BUILD)/debug/pillion \
-		tests/tests/recovery/replica_sets/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
-
-chaos-cdc: ## Randomly kill, stop, pause and disconnect the connector, broker and PostgreSQL; MINUTES=5, SEED=n; PEERS=1 adds Apache Kafka
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	@MINUTES="$(MINUTES)" SEED="$(SEED)" $(call with-if-asked,kafka) $(BUILD)/debug/chaos-cdc
-
-test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
-
-test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture
-
-test-balances: test-needs ## Check subscriptions and scheduled events under seeded kills and failovers; SEEDS=0..10, ROUNDS=3, ONLY=part of a name, PILLION=program; ON_KAFKA=1 uses Apache Kafka
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
-		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
-		--nocapture --skip year:: $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
-
-test-year: test-needs ## Put one deployment through a seeded year of lost slots, failovers, upgrades and restores; SEEDS=0..10, JOBS=1, EVENTS=DropSlot,Upgrade, PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..10)" JOBS="$(JOBS)" EVENTS="$(EVENTS)" PILLION="$(abspath $(PILLION))" \
-		$(CARGO) test --package pillion-tests --test balances -- --nocapture year::
-
-test-patroni: test-needs ## Install Patroni and etcd, and test a restart, two switchovers and a failover; needs micromamba; VERSIONS="15 18", PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	tests/patroni/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(VERSIONS),--versions $(VERSIONS))
-
-test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba installs; RCLONE=program uses another
-	@test -n "$(RCLONE)" -o -x $(BUILD)/rclone/bin/rclone || micromamba create --quiet --yes --prefix $(abspath $(BUILD))/rclone --channel conda-forge rclone
-	$(CARGO) build --workspace --bin pillion --test backups
-	RCLONE="$(or $(RCLONE),$(abspath $(BUILD))/rclone/bin/rclone)" $(CARGO) test --workspace --test backups -- --include-ignored s3::
-
-cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2 --skip disk_full::
-	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
-
-from-debezium: ## Migrate from a running Debezium to pillion and back, under load
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
-
-outbox-differential: ## Compare an outbox's records with Debezium's under each converter, and replace the recording
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/debezium/converters.py $(or $(PILLION),$(BUILD)/debug/pillion) --record
-
-capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/capture/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(filter-out 0 no false,$(RECORD)),--record,--live) \
-		$(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka)
-
-capture-takeover: ## Take over the file and slot of a Debezium connector that captures tables, under load
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/capture/takeover.py $(or $(PILLION),$(BUILD)/debug/pillion)
-
-capture-kills: ## Kill a table connector amid random writes, DDL and snapshots, and check its topics; KILLS=1000, SEED=0
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(CARGO) test --package pillion-tests --test crashes -- --nocapture seeded_tables
-
-capture-migrations: test-needs ## Check that a copy of captured tables survives seeded migrations, restarts and kills; SEEDS=0..150, JOBS=24, VERSIONS="15 18", STEPS=write,kill, PILLION=program
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..150)" JOBS="$(or $(JOBS),24)" VERSIONS="$(VERSIONS)" STEPS="$(STEPS)" PILLION="$(abspath $(PILLION))" \
-		$(CARGO) test --package pillion-tests --test end_to_end -- --nocapture migrations::
-
-broker-away: ## Test a one-hour broker outage while rows are written; MINUTES=n
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	AWAY_MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test crashes -- --ignored --nocapture broker_that_is_away_for_an_hour
-
-chaos-saga: ## Kill each saga service, the connector, broker and PostgreSQL at every saga step; MINUTES=n limits the run
-	$(CARGO) build --package pillion --package pillion-saga --bins
-	@MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test saga -- --ignored --nocapture
-
-outgrow: ## Move the connector to a three-node Apache Kafka cluster and kill its leaders; SECURED=1
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	$(call with,kafka) python3 tests/outgrow/run.py $(if $(filter-out 0 no false,$(SECURED)),--secured) $(OUTGROW_FLAGS) $(or $(PILLION),$(BUILD)/debug/pillion)
-
-kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, then data directory round trips
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	$(call with,kafka) tests/clients/dump-log.sh $(or $(PILLION),$(BUILD)/debug/pillion)
-	$(call with,kafka) tests/clients/there-and-back.sh $(or $(PILLION),$(BUILD)/debug/pillion)
-	python3 tests/migration/adopt.py $(or $(PILLION),$(BUILD)/debug/pillion)
-
-differential: ## Send the same requests, with the same users and ACLs, to pillion and Apache Kafka, and compare the answers; ONLY=sasl
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/differential/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ONLY),--only $(ONLY))
-
-rebalances: ## Run Java and librdkafka consumers of both group protocols through rebalances, migration and a killed broker
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/groups/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
-
-schema-registry: ## Capture a table in Avro through Apicurio Registry, and read it with Confluent's Python client
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	tests/registry/run.sh $(or $(PILLION),$(BUILD)/debug/pillion)
-
-mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	python3 tests/migration/mirror.py $(or $(PILLION),$(BUILD)/debug/pillion)
-
-browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
-	$(CARGO) build --package pillion --package pillion-saga --bins
-	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
-	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
-	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))
-
-newcomer: ## Follow the README to a first event and time each step; PILLION=program; CLONE=1 clones and builds first
-	@test -n "$(PILLION)$(CLONE)" || $(CARGO) build --release --package pillion
-	@python3 tests/newcomer/run.py $(if $(filter-out 0 no false,$(CLONE)),--clone,$(or $(PILLION),$(BUILD)/release/pillion))
-
-kubernetes: ## Lint the Helm chart, and validate it and deploy/kubernetes against the Kubernetes schema; needs helm and a Python package index
-	bash tests/kubernetes/validate.sh
-
-kubernetes-updates: ## Update the Helm chart under Kubernetes' StatefulSet controller; needs helm, kubectl, etcd and Kubernetes' servers; BEFORE=earlier chart
-	python3 tests/kubernetes/updates.py $(BEFORE)
-
-suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
-	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion
-	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)

@@ -157,3 +157,16 @@ async fn status_names_only_the_restore_that_an_empty_node_waits_for() -> anyhow:
     assert!(status.contains("1 problem\n") && status.contains("[directory-empty]"), "{status}");
     node.terminate().await
 }
+
+#[test]
+fn make_help_lists_every_target() {
+    let output = std::process::Command::new("make").arg("help").current_dir(root()).output().unwrap();
+    let help = String::from_utf8(output.stdout).unwrap();
+    let listed: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+    let makefile = read("Makefile");
+    let is_target = |name: &&str| !name.starts_with('.') && !name.contains(char::is_whitespace);
+    let targets: Vec<&str> =
+        makefile.lines().filter_map(|line| Some(line.split_once(':')?.0)).filter(is_target).collect();
+    assert!(targets.contains(&"test"));
+    assert_eq!(listed, targets, "each target needs a description after `##`");
+}
