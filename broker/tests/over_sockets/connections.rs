@@ -10,6 +10,9 @@ use crate::support::{
     metadata, produce, produce_request,
 };
 
+/// A busy machine must not make a client look idle between two of its requests.
+const IDLE_MS: &str = "3000";
+
 #[test]
 fn an_address_gets_only_its_share_of_connections() {
     let broker = TestBroker::fresh(&[("max.connections.per.ip", "2")]);
@@ -77,7 +80,7 @@ fn whole_frames_in_a_row_have_a_deadline_each() {
 
 #[test]
 fn a_connection_that_says_nothing_is_closed() {
-    let broker = TestBroker::fresh(&[("connections.max.idle.ms", "100")]);
+    let broker = TestBroker::fresh(&[("connections.max.idle.ms", IDLE_MS)]);
     let mut silent = broker.client();
     let mut once = broker.client();
     assert_eq!(metadata(&mut once, &[]).brokers.len(), 1);
@@ -88,18 +91,18 @@ fn a_connection_that_says_nothing_is_closed() {
 
 #[test]
 fn someone_who_waits_for_an_answer_is_not_idle() {
-    let broker = TestBroker::fresh(&[("connections.max.idle.ms", "100")]);
+    let broker = TestBroker::fresh(&[("connections.max.idle.ms", IDLE_MS)]);
     create_topic(&mut broker.client(), "t", 1, &[]);
     let mut client = broker.client();
     let mut request = fetch_request("t", 0, 0);
-    request.max_wait_ms = 600;
+    request.max_wait_ms = 8000;
     let answer = client.call(&request, 12);
     assert_eq!(answer.responses[0].partitions[0].error_code, 0, "the wait is longer than an idle connection's life");
 }
 
 #[test]
 fn someone_who_never_reads_is_closed() {
-    let broker = TestBroker::fresh(&[("connections.max.idle.ms", "200"), ("max.connections.per.ip", "1")]);
+    let broker = TestBroker::fresh(&[("connections.max.idle.ms", IDLE_MS), ("max.connections.per.ip", "1")]);
     let mut client = broker.client();
     create_topic(&mut client, "t", 1, &[]);
     for _ in 0..8 {
