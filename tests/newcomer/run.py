@@ -4,7 +4,7 @@
     tests/newcomer/run.py [--clone] [PILLION]
 
 Each command must appear in README.md word for word; only the addresses are replaced by free ones. With --clone, it starts
-from a clone of this repository and `cargo install`, in temporary folders. Needs PostgreSQL's initdb, postgres and psql.
+from a clone of this repository and `make demo`, in temporary folders. Needs PostgreSQL's initdb, postgres and psql.
 """
 
 import argparse
@@ -24,7 +24,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "peers")
 from harness import Failed, Program, free_ports, run, tail, wait_for  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-INSTALL = "cargo install --locked --path pillion"
+DEMO = "make demo"
+INSTALL = "install target/demo/pillion ~/.cargo/bin/"
 INIT = "pillion init"
 DEV = "pillion dev --config pillion.toml"
 READ = r"pillion consume outbox.event.order --read-committed --wait --count 1 --format '%k %s\n'"
@@ -67,12 +68,14 @@ def install(way, folder):
     root = f"{folder}/installed"
     environment = {name: value for name, value in os.environ.items() if name != "CARGO_TARGET_DIR"}
     def build():
-        done = subprocess.run([*INSTALL.split(), "--root", root], cwd=clone, env=environment, check=False,
+        done = subprocess.run([*DEMO.split(), "ONCE=1"], cwd=clone, env=environment, check=False,
                               stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         if done.returncode != 0:
-            raise Failed(f"{INSTALL}: {done.stderr[-2000:]}")
-    way.step("build", INSTALL, build)
-    return f"{root}/bin/pillion"
+            raise Failed(f"{DEMO}: {done.stderr[-2000:]}")
+    way.step("build and run the demo", DEMO, build)
+    os.makedirs(f"{root}/.cargo/bin")
+    way.step("install", INSTALL, lambda: run(["env", "-C", clone, f"HOME={root}", "sh", "-c", INSTALL]))
+    return f"{root}/.cargo/bin/pillion"
 
 
 def read(pillion, address):
@@ -122,7 +125,7 @@ def quick_start(way, pillion, folder):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("pillion", nargs="?", default=str(ROOT / "target" / "release" / "pillion"))
+    parser.add_argument("pillion", nargs="?", default=str(ROOT / "target" / "demo" / "pillion"))
     parser.add_argument("--clone", action="store_true", help="begin with a clone and build what is walked with")
     asked = parser.parse_args()
     folder = tempfile.mkdtemp(prefix="newcomer-")
