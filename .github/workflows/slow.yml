@@ -16,6 +16,9 @@ jobs:
       fail-fast: false
       matrix:
         make:
+          - test-all PART=1/3
+          - test-all PART=2/3
+          - test-all PART=3/3
           - browser-tests
           - test-s3
           - test-postgres VERSIONS="13 14"
@@ -40,5 +43,5 @@ jobs:
         run: sudo apt-get update && sudo apt-get install --yes python3-websockets
       - if: contains(matrix.make, 'target/release')
         run: make build
-      # As root, so that test-needs installs what is missing.
+      # As root, so that test-needs installs what is missing, and tests can mount file systems and create cgroups.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test-needs ${{ matrix.make }}

@@ -16,7 +16,11 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
-      # As root, because some tests mount file systems and create cgroups.
+      # It installs nextest in seconds, which Cargo would have to compile.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      # As root, so that test-needs installs what is missing.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test lint
 
   portable:
