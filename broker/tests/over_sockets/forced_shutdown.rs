@@ -1,5 +1,5 @@
 //! A real file system whose power is cut under load: an ext4 on a loop device, shut down by ioctl. Needs root and loop
-//! devices, so the tests are ignored unless `make test` runs as root or in CI.
+//! devices, so the tests are ignored unless `make test-all` runs as root or in CI.
 
 use std::fs::{self, File};
 use std::time::Duration;

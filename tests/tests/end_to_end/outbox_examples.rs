@@ -230,7 +230,7 @@ async fn an_outbox_in_rust_with_tokio_postgres() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs python3-psycopg and python3-confluent-kafka; `make test` runs it where they are installed"]
+#[ignore = "needs python3-psycopg and python3-confluent-kafka; `make test-all` runs it"]
 async fn an_outbox_in_python_with_what_the_distribution_has() -> Result<()> {
     let (python, is_traced) =
         python().await.context("no Python has psycopg and confluent-kafka: run `make test-needs`")?;

@@ -40,7 +40,7 @@ async fn wait_until_equal(client: &Client, database: &Path, programs: [&Program;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads confluent-kafka; CI runs it"]
+#[ignore = "downloads confluent-kafka: make test-all"]
 async fn the_read_model_example_follows_a_table_through_a_kill_and_a_truncate() -> Result<()> {
     // The first run installs the client, which must not count against the waits below.
     let errors = String::from_utf8(Command::new(script()).output().await?.stderr)?;

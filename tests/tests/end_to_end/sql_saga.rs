@@ -106,7 +106,7 @@ fn path_from_root(span: &Value, spans: &[Value]) -> Option<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads psycopg and the OpenTelemetry SDK; CI runs it"]
+#[ignore = "downloads psycopg and the OpenTelemetry SDK: make test-all"]
 async fn the_sql_saga_example_finishes_each_order_in_one_trace() -> Result<()> {
     // The first run installs the packages, which must not count against the waits below.
     succeed(tool(format!("{EXAMPLE}/run.sh")).arg("--version")).await?;

@@ -2,7 +2,7 @@
 //! both styles that end in all ways are under way. Afterwards each saga has ended as it must, money and stock add up,
 //! and reconciliation finds nothing.
 //!
-//! In `make test` one kill a step, each victim at least once; `make chaos-saga` kills every victim at every step.
+//! In `make test-all` one kill a step, each victim at least once; `make chaos-saga` kills every victim at every step.
 
 #![allow(clippy::unwrap_used)]
 

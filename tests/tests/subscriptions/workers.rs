@@ -35,7 +35,7 @@ def is_faulty(execute, event):
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads psycopg; CI runs it"]
+#[ignore = "downloads psycopg: make test-all"]
 async fn the_python_worker() -> Result<()> {
     let main = "serve('public', lambda db, e: is_faulty(db.execute, e)
         or emit(db, 'invoice', e['key'], 'InvoiceCreated', int(e['payload']), e['tracingspancontext']))";
@@ -43,7 +43,7 @@ async fn the_python_worker() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads Django; CI runs it"]
+#[ignore = "downloads Django: make test-all"]
 async fn the_django_worker() -> Result<()> {
     let source = include_str!("../../../examples/workers/handle_events.py");
     let main = "import django, dj_database_url\n\

@@ -136,7 +136,7 @@ async fn a_record_that_cannot_be_printed_is_not_acknowledged() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "downloads confluent-kafka; CI runs it"]
+#[ignore = "downloads confluent-kafka: make test-all"]
 async fn the_work_queue_example_accepts_retries_and_rejects() -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/queue/run.sh");
     // The first run installs the client, which must not count against the waits below.
