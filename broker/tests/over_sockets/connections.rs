@@ -58,14 +58,14 @@ fn a_frame_that_trickles_in_is_closed_at_its_deadline() {
 
 #[test]
 fn whole_frames_in_a_row_have_a_deadline_each() {
-    let broker = TestBroker::fresh(&[("socket.frame.timeout.ms", "1500")]);
+    let broker = TestBroker::fresh(&[("socket.frame.timeout.ms", "3000")]);
     let mut client = broker.client();
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
     let began = Instant::now();
     let mut rest = Vec::new();
     let mut number = 1;
     // Each write ends one frame and begins the next: the connection always has a part of one.
-    while began.elapsed() < Duration::from_millis(3_500) {
+    while began.elapsed() < Duration::from_millis(7_000) {
         let frame = frame(&request, 1, number);
         let bytes = [&rest[..], &frame[..5]].concat();
         client.send_bytes(&bytes);

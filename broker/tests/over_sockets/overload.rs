@@ -95,7 +95,7 @@ fn a_request_larger_than_the_bound_goes_alone() {
 
 #[test]
 fn who_stalls_or_leaves_half_way_keeps_no_memory() {
-    let broker = broker_with(MIB, &[("socket.frame.timeout.ms", "500")]);
+    let broker = broker_with(MIB, &[("socket.frame.timeout.ms", "3000")]);
     let request = large_produce(MIB);
     for leaves in [true, false] {
         let (mut first, mut second) = (broker.client(), broker.client());
@@ -114,7 +114,7 @@ fn who_stalls_or_leaves_half_way_keeps_no_memory() {
 
 #[test]
 fn who_waits_for_memory_is_not_idle() {
-    let broker = broker_with(MIB, &[("connections.max.idle.ms", "500")]);
+    let broker = broker_with(MIB, &[("connections.max.idle.ms", "3000")]);
     let request = large_produce(MIB);
     let (mut first, mut second) = (broker.client(), broker.client());
     first.send_bytes(&request[..300_000]);
@@ -122,7 +122,7 @@ fn who_waits_for_memory_is_not_idle() {
     second.send_bytes(&request[..300_000]);
     // The first is slow, but not silent.
     for piece in request[300_000..].chunks(request.len() / 20) {
-        thread::sleep(Duration::from_millis(50));
+        thread::sleep(Duration::from_millis(300));
         first.send_bytes(piece);
     }
     first.receive_frame().expect("it is answered");

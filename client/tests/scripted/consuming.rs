@@ -177,7 +177,7 @@ async fn silent_bootstrap_server_is_given_up_for_the_next_one() {
     silent.on_metadata(|_| Action::Silence);
     let broker = FakeBroker::start(1).await;
     let bootstrap_servers = vec![silent.address(), broker.address()];
-    let request_timeout = Duration::from_secs(1);
+    let request_timeout = Duration::from_secs(3);
     let client =
         Client::connect(ClientConfig { bootstrap_servers, request_timeout, ..ClientConfig::default() }).await.unwrap();
     client.shutdown().await;

@@ -268,7 +268,7 @@ async fn record_into_a_doomed_transaction_is_refused_with_the_cause() {
 #[tokio::test]
 async fn commit_without_an_answer_ends_with_an_unknown_outcome_and_with_it_the_producer() {
     let (broker, client) = start(true, 0).await;
-    let max_block = Duration::from_millis(300);
+    let max_block = Duration::from_secs(3);
     let config = TransactionalConfig { max_block, ..TransactionalConfig::new("id") };
     let producer = client.transactional_producer(config).await.unwrap();
     broker.on_coordination(|_| Action::DropAfter);

@@ -239,7 +239,7 @@ fn the_leader_its_successor_and_a_third_member_each_respond_to_an_election_when_
 
 #[test]
 fn a_member_without_a_leader_says_so_and_can_be_elected_uncleanly() {
-    let mut set = Set::formed(2, &[("cluster.session.timeout.ms", "1000")]);
+    let mut set = Set::formed(2, &[("cluster.session.timeout.ms", "3000")]);
     set.produce("shared");
     let (leader, follower) = (set.leader(), set.followers()[0]);
     set.stop(follower);

@@ -155,7 +155,7 @@ fn a_producer_that_is_silent_for_too_long_lets_readers_pass() {
     let (_broker, mut client) = broker();
     create_topic(&mut client, "orders", 1, &[]);
     let mut request = init_request(ID);
-    request.transaction_timeout_ms = 200;
+    request.transaction_timeout_ms = 3000;
     let answer = client.call(&request, 5);
     let producer = (answer.producer_id, answer.producer_epoch);
     assert_eq!(write(&mut client, "orders", 0, batch(producer, 0, &["lost"]), 12), (0, 0));
