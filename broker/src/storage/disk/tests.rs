@@ -130,3 +130,13 @@ fn a_refused_lock_in_the_same_process_does_not_release_the_record_lock() {
     let kinds: std::collections::BTreeSet<_> = on_file.filter_map(|line| line.split_whitespace().nth(1)).collect();
     assert_eq!(Vec::from_iter(kinds), ["POSIX"], "NFS cannot have both kinds on one file");
 }
+
+/// Only a power cut shows that a sync is missing. Linux refuses to sync these two paths, so its error proves the system call.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_sync_of_the_real_disk_reaches_the_kernel() {
+    let device = RealDisk.open_existing(Path::new("/dev/null")).expect("opens");
+    for outcome in [device.sync(), RealDisk.sync_directory(Path::new("/proc"))] {
+        assert_eq!(outcome.map_err(|error| error.kind()), Err(io::ErrorKind::InvalidInput));
+    }
+}
