@@ -9,7 +9,7 @@ use pillion_test_postgres::{PgBouncer, Server};
 use pillion_tests::proxy::Proxy;
 use uuid::Uuid;
 
-use crate::workload::{KEYS, pause};
+use crate::workload::KEYS;
 
 /// Killing a process loses nothing from the page cache, so syncing would only make the test slower.
 pub(crate) const SETTINGS: [&str; 1] = ["fsync=off"];
@@ -101,7 +101,6 @@ pub(crate) async fn until_caught_up(sender: &Server, receiver: &Server) -> Resul
     }
     let handled = receiver.prepare("SELECT DISTINCT id FROM effects WHERE id = ANY ($1)").await?;
     wait_for("a new deposit to each key to take effect", || async {
-        pause(80).await;
         Ok((receiver.query(&handled, &[&ids]).await?.len() == ids.len()).then_some(()))
     })
     .await

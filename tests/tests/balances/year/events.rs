@@ -84,6 +84,7 @@ async fn empty_partitions(year: &mut Year) -> Result<()> {
 
 async fn drop_slot(year: &mut Year) -> Result<()> {
     open_gap_without_slot(year).await?;
+    retention::resume_expiry(year).await?;
     year.services[0].reconnect();
     maybe_interrupt(year).await
 }
@@ -100,7 +101,8 @@ async fn invalidate_slot(year: &mut Year) -> Result<()> {
     .await?;
     service.execute("ALTER SYSTEM RESET max_slot_wal_keep_size").await?;
     service.execute("SELECT pg_reload_conf()").await?;
-    service.reconnect();
+    retention::resume_expiry(year).await?;
+    year.services[0].reconnect();
     maybe_interrupt(year).await
 }
 
@@ -112,6 +114,7 @@ async fn promote(year: &mut Year) -> Result<()> {
     }
     year.services[0].database.stop().await?;
     standby.promote().await?;
+    retention::resume_expiry(year).await?;
     year.services[0].replace_database(standby);
     maybe_interrupt(year).await
 }
@@ -122,6 +125,7 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     // this short year reach back only one minute.
     drop_slot(year).await?;
     year.until_caught_up().await?;
+    retention::suspend_expiry(year).await?;
     let [service, other] = &mut year.services;
     service.stop_senders().await?;
     let mut standby = service.database.standby("standby", &STANDBY).await?;
@@ -134,8 +138,9 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     service.database.stop_immediately().await?;
     standby.restart().await?;
     standby.promote().await?;
-    service.replace_database(standby);
-    service.start_senders(&mut year.random);
+    retention::resume_expiry(year).await?;
+    year.services[0].replace_database(standby);
+    year.services[0].start_senders(&mut year.random);
     maybe_interrupt(year).await
 }
 
@@ -151,7 +156,6 @@ async fn restore_dump(year: &mut Year) -> Result<()> {
     let service = &mut year.services[0];
     service.disconnect_clients().await?;
     let restored = service.database.restore_dump().await?;
-    // Without transaction ids, the recovery relies on `retention.ms` to tell expired records from missing ones.
     retention::resume_expiry(year).await?;
     year.services[0].replace_database(restored);
     maybe_interrupt(year).await
@@ -212,6 +216,7 @@ async fn long_transactions(year: &mut Year) -> Result<()> {
     pause(6000).await;
     open_gap_without_slot(year).await?;
     first.batch_execute("SELECT deposit('0', 2); COMMIT").await?;
+    retention::resume_expiry(year).await?;
     year.services[0].reconnect();
     until_some(&year.services[0].database, WAITING_SLOT).await?;
     Ok(second.batch_execute("SAVEPOINT s; SELECT deposit('0', 3); COMMIT").await?)
@@ -220,8 +225,10 @@ async fn long_transactions(year: &mut Year) -> Result<()> {
 /// Kills pillion while a recovery waits for its slot, and then twice at some time after it has got one.
 async fn kill_recovery(year: &mut Year) -> Result<()> {
     for is_waiting in [true, false, false] {
+        retention::suspend_expiry(year).await?;
         open_gap_without_slot(year).await?;
         let blocker = begin(year, "long1").await?;
+        retention::resume_expiry(year).await?;
         year.services[0].reconnect();
         until_some(&year.services[0].database, WAITING_SLOT).await?;
         checks::read_topics(year).await?;
@@ -244,11 +251,7 @@ async fn maybe_interrupt(year: &mut Year) -> Result<()> {
     if year.random.random() {
         return Ok(());
     }
-    wait_for("a recovery", || async {
-        pause(30).await;
-        Ok((year.count_recoveries() > year.recoveries).then_some(()))
-    })
-    .await?;
+    wait_for("a recovery", || async { Ok((year.count_recoveries() > year.recoveries).then_some(())) }).await?;
     pause(year.random.random_range(0..500)).await;
     if year.random.random() {
         year.pillion.kill().await?;

@@ -23,6 +23,7 @@ use crate::databases::until_caught_up;
 use crate::deployment::{Node, chosen};
 use crate::workload::pause;
 use events::Event;
+use retention::Suspension;
 use service::Service;
 
 /// There are more partitions than busy keys, so some become empty.
@@ -45,7 +46,7 @@ struct Year {
     pillion: Node,
     /// The number of recoveries that had begun when events last flowed.
     recoveries: usize,
-    expiry_suspended_at: Option<Instant>,
+    suspension: Suspension,
     seed: u64,
     random: StdRng,
     listener: HeldPort,
@@ -109,7 +110,7 @@ impl Year {
         }
         let run = Pillion::server("run --config pillion.toml").current_dir(folder.path()).listen(address).data("data");
         let pillion = Node::start(run)?;
-        Ok(Self { services, pillion, recoveries: 0, expiry_suspended_at: None, seed, random, listener, folder })
+        Ok(Self { services, pillion, recoveries: 0, suspension: Suspension::default(), seed, random, listener, folder })
     }
 
     async fn play(&mut self) -> Result<()> {

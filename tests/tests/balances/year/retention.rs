@@ -1,11 +1,11 @@
-//! Keeps an outage within the retentions, however slow the machine is.
+//! Keeps the time of an outage from counting against the retentions.
 //!
-//! Real retentions are days long, and pillion rightly stops if an outage outlasts them. This year's are about a minute, so
-//! the time that an outage takes must not count against them.
+//! Real retentions are days long, and pillion rightly stops if an outage outlasts them. This year's are about a minute, which
+//! a slow machine can need for an upgrade or a restore. A recovery beside expiry still has that minute, like any other wait.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use pillion_test_kit::{PATIENCE, wait_for};
 use tokio::net::TcpStream;
 
@@ -17,26 +17,41 @@ use crate::workload::pause;
 pub(super) const TOPIC_RETENTION: Duration = Duration::from_secs(60);
 const SUSPENDED_RETENTION: Duration = Duration::from_secs(86_400);
 
+/// The time for which the expiry of records has been suspended in the current outage.
+#[derive(Default)]
+pub(super) struct Suspension {
+    started: Option<Instant>,
+    earlier: Duration,
+}
+
 /// Suspends the expiry of records. Pruning continues, but a trigger in `service.sql` keeps the rows written from now on.
 pub(super) async fn begin_outage(year: &mut Year) -> Result<()> {
-    set_topic_retention(year, SUSPENDED_RETENTION).await?;
-    year.expiry_suspended_at = Some(Instant::now());
+    year.suspension = Suspension::default();
+    suspend_expiry(year).await?;
     for service in &year.services {
         service.execute(&format!("INSERT INTO outage VALUES (now(), '{} ms')", service.retention_ms)).await?;
     }
     Ok(())
 }
 
-/// Lets expiry continue from the record at which it was suspended, so that it runs beside the recovery.
+pub(super) async fn suspend_expiry(year: &mut Year) -> Result<()> {
+    if year.suspension.started.is_none() {
+        set_topic_retention(year, SUSPENDED_RETENTION).await?;
+        year.suspension.started = Some(Instant::now());
+    }
+    Ok(())
+}
+
+/// Lets expiry continue from the record at which it was suspended. A recovery then runs beside it, and `retention.ms` tells
+/// the recovery correctly which records may have expired.
 pub(super) async fn resume_expiry(year: &mut Year) -> Result<()> {
-    let Some(suspended_at) = year.expiry_suspended_at.take() else { return Ok(()) };
-    wait_for("the broker to listen", || async { Ok(TcpStream::connect(year.listener.address()).await.ok()) }).await?;
-    set_topic_retention(year, TOPIC_RETENTION + suspended_at.elapsed()).await
+    let started = year.suspension.started.take().context("expiry is not suspended")?;
+    year.suspension.earlier += started.elapsed();
+    set_topic_retention(year, TOPIC_RETENTION + year.suspension.earlier).await
 }
 
 /// Returns to the usual retentions, once the outage's events have been delivered and noted.
 pub(super) async fn end_outage(year: &mut Year) -> Result<()> {
-    resume_expiry(year).await?;
     year.until_caught_up().await?;
     for service in &year.services {
         service.execute("DELETE FROM outage").await?;
@@ -59,6 +74,7 @@ pub(super) async fn until_oldest_row_is_pruned(service: &Service) -> Result<()> 
 }
 
 async fn set_topic_retention(year: &Year, retention: Duration) -> Result<()> {
+    wait_for("the broker to listen", || async { Ok(TcpStream::connect(year.listener.address()).await.ok()) }).await?;
     for service in &year.services {
         let alter = format!("topic alter {} --set retention.ms={}", service.name, retention.as_millis());
         year.client(&alter).succeed().await?;

@@ -17,7 +17,8 @@ CREATE TRIGGER shorten_hour BEFORE INSERT ON received_events_checkpoints
 FOR EACH ROW WHEN (isfinite(NEW.hour)) EXECUTE FUNCTION shorten_hour();
 
 -- A row that was written during an outage does not expire until the outage ends; see retention.rs. A row that pillion
--- deletes before its retention has passed is not protected.
+-- deletes before its retention has passed is not protected. The rules that keep expired rows are tested in
+-- end_to_end/pruning.rs, because this trigger would hide their faults.
 CREATE TABLE outage (began_at timestamptz, retention interval);
 CREATE FUNCTION keep_during_outage() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
