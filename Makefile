@@ -42,9 +42,10 @@ test-quick: ## Run the tests that need no PostgreSQL, Java or root, except the e
 	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
 
 test-named: ## Run the tests of either tier whose names contain a text, without the other checks; ONLY="pruning:: year::"
+	@test -n "$(ONLY)" || { echo "Name the tests with ONLY=text, or run make test-all." >&2; exit 2; }
 	@CARGO="$(CARGO)" .ci/test named $(ONLY)
 
-test-needs: ## Install the test dependencies (as root on Debian; elsewhere list the missing ones) and fetch PostgreSQL 18
+test-needs: ## Install the test dependencies (as root on Debian; elsewhere list the missing ones) and fetch PostgreSQL 15 and 18
 	@bash .ci/test-needs
 
 lint-text: test-needs ## Run the checks that need no build: rustfmt, ruff, mypy, shellcheck and ESLint
@@ -151,7 +152,7 @@ test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests 
 
 test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
 	$(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture
+	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture --skip the_first_setup
 
 test-balances: test-needs ## Check subscriptions and scheduled events under seeded kills and failovers; SEEDS=0..10, ROUNDS=3, ONLY=part of a name, PILLION=program; ON_KAFKA=1 uses Apache Kafka
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins

@@ -27,9 +27,15 @@ use crate::scenario::Scenario;
 use crate::servers::IdleServers;
 use crate::setup::Setup;
 
-const DEFAULT_SEEDS: &str = "0..8";
+/// Seed 0 has its own test, which is in the short tier.
+const DEFAULT_SEEDS: &str = "1..8";
 /// A seed spends much of its time waiting, so this is more than the number of cores in CI.
 const DEFAULT_JOBS: usize = 3;
+
+#[tokio::test]
+async fn the_first_setup_publishes_every_committed_row_once() {
+    assert!(passes(0, &mut IdleServers::default()).await, "run it again with `make test-setups SEEDS=0`");
+}
 
 #[test]
 fn every_committed_row_is_published_once_on_every_setup() -> Result<()> {
