@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::programs::{as_user, find_binaries, find_upgrade_pair, give_to, readable_directory, run};
 use crate::{HeldPort, Server, launch};
@@ -15,6 +15,9 @@ const LOG_LINES_SHOWN: usize = 25;
 pub async fn start_upgradable(settings: &[&str]) -> Result<Server> {
     let binaries = match find_upgrade_pair() {
         Some(pair) => pair.old,
+        None if std::env::var_os("CI").is_some_and(|value| !value.is_empty()) => {
+            bail!("CI must test a major upgrade. Install micromamba, and run `make test-needs`")
+        }
         None => find_binaries()?,
     };
     Server::create(binaries, settings).await

@@ -11,5 +11,9 @@ for version in 15 18; do
     echo "micromamba is missing, so the tests run pg_upgrade between two clusters of the installed version" >&2
     exit 0
   fi
+  if [[ -e $cache && ! -w $cache ]]; then
+    echo "$cache is not writable. Set POSTGRES_VERSIONS to another directory." >&2
+    exit 1
+  fi
   micromamba create --quiet --yes --always-copy --prefix "$prefix" --channel conda-forge "postgresql=$version"
 done
