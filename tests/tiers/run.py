@@ -8,6 +8,7 @@ must show that the short and the slow tier together are the whole suite. Further
 import argparse
 import json
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -60,9 +61,10 @@ def print_slowest(report: Path) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("tier", choices=["short", "all"])
+    parser.add_argument("-E", "--filterset", action="append", help="run only the tier's tests that this matches")
     options, nextest_arguments = parser.parse_known_args()
 
-    suite = Suite.of(list_tests("all()"), parse_slow_list((HERE / "slow.txt").read_text()))
+    suite = Suite.of(list_tests("all()"), parse_slow_list((HERE / "slow.txt").read_text(encoding="utf-8")))
     short = f"not ({filterset(suite.slow | suite.external)})"
     check_partition(suite.tests, set(list_tests(short)), set(list_tests(filterset(suite.slow))))
     print(f"Of {len(suite.tests)} tests, {len(suite.slow)} are slow and all others are in the short tier.", flush=True)
@@ -71,6 +73,11 @@ def main() -> int:
     omits_root_tests = options.tier == "all" and os.geteuid() != 0 and not os.environ.get("CI")
     omitted = {test for test in suite.tests if test.needs_root} if omits_root_tests else set()
     expression = short if options.tier == "short" else f"not ({filterset(suite.external | omitted)})"
+    if options.filterset:
+        # nextest would run the union of several expressions, including ignored tests that are in no tier.
+        expression += f" & ({' | '.join(options.filterset)})"
+    # nextest receives Ctrl-C too, and needs time to end the running tests.
+    signal.signal(signal.SIGINT, lambda _number, _frame: None)
     report = REPORTS / f"{options.tier}.xml"
     status = subprocess.call([*nextest("run", expression), *report_options(report), *nextest_arguments])
     if report.exists():
@@ -83,6 +90,8 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
     except TierError as error:
         sys.exit(str(error))
     except subprocess.CalledProcessError as error:
