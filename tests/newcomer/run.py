@@ -74,7 +74,7 @@ def install(way, folder):
             raise Failed(f"{DEMO}: {done.stderr[-2000:]}")
     way.step("build and run the demo", DEMO, build)
     os.makedirs(f"{root}/.cargo/bin")
-    way.step("install", INSTALL, lambda: run(["env", "-C", clone, f"HOME={root}", "sh", "-c", INSTALL]))
+    way.step("install", INSTALL, lambda: run(["env", f"HOME={root}", "sh", "-c", f'cd "$0" && {INSTALL}', clone]))
     return f"{root}/.cargo/bin/pillion"
 
 
