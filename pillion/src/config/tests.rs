@@ -29,6 +29,10 @@ fn configure(key: &str, value: &str) -> Result<String, String> {
     let tables = ["capture=tables", "table.include.list=orders"].into_iter();
     let assignment = format!("{key}={value}");
     let mut layers = Layers::default();
+    if key.starts_with("database.") && key != "database.user" {
+        // Without a user, the outcome would depend on whether the environment has a login name.
+        layers.add_set("database.user=shop", &[Part::Connector]);
+    }
     for assignment in tables.filter(|_| ConnectorConfig::is_table_option(key)).chain([assignment.as_str()]) {
         layers.add_set(assignment, &[Part::Broker, Part::Connector, Part::Process]);
     }

@@ -85,7 +85,7 @@ fn every_problem_is_shown_at_once_with_its_origin_and_no_password() {
     assert!(text.starts_with("the configuration cannot be used, 5 problems:\n  - "), "{text}");
     assert!(text.contains("(--set num.partitions)") && text.contains("(--set on.error)"), "{text}");
 
-    let error = read(&["postgres.url=postgresql://:hunter2@/"], CONNECTOR).unwrap_err().to_string();
+    let error = read(&["postgres.url=postgresql://:hunter2@db:no-port/"], CONNECTOR).unwrap_err().to_string();
     assert!(!error.contains("hunter2"), "{error}");
 }
 
