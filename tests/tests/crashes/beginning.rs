@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use pillion_test_postgres::Server;
 use pillion_tests::proxy::{END_TXN, Fault, PRODUCE};
-use pillion_tests::waiting::{PATIENCE, wait_for};
+use pillion_tests::waiting::wait_for;
 
 use crate::scene::Scene;
 
@@ -41,7 +41,7 @@ async fn killed_from_the_making_of_the_slot_to_the_first_commit_it_begins_by_its
     for (api, fault) in [(PRODUCE, Fault::Hold), (END_TXN, Fault::Hold), (END_TXN, Fault::LoseAnswer)] {
         let trap = scene.broker.proxy.trap(api, 1, fault);
         scene.restart_connector()?;
-        tokio::time::timeout(PATIENCE, trap.sprung()).await.with_context(|| scene.connector.log())?;
+        scene.until_sprung(&trap).await?;
         scene.kill_connector().await?;
         scene.reader.read_for(Duration::from_millis(200)).await?;
         let committed = scene.reader.ledger.count();

@@ -12,7 +12,7 @@ async fn killed_before_end_txn_its_transaction_is_published_by_the_next() -> Res
     let mut scene = Scene::set().await?;
     for _ in 0..2 {
         let trap = scene.broker.proxy.trap(END_TXN, 3, Fault::Hold);
-        trap.sprung().await;
+        scene.until_sprung(&trap).await?;
         scene.kill_connector().await?;
         scene.restart_connector()?;
         scene.events_arrive(50).await?;
@@ -25,7 +25,7 @@ async fn killed_with_the_answer_to_end_txn_lost_nothing_is_published_again() -> 
     let mut scene = Scene::set().await?;
     for _ in 0..2 {
         let trap = scene.broker.proxy.trap(END_TXN, 3, Fault::LoseAnswer);
-        trap.sprung().await;
+        scene.until_sprung(&trap).await?;
         scene.kill_connector().await?;
         scene.restart_connector()?;
         scene.events_arrive(50).await?;
@@ -38,7 +38,7 @@ async fn a_connection_lost_with_the_answer_to_end_txn_does_no_harm() -> Result<(
     let mut scene = Scene::set().await?;
     for fault in [Fault::LoseAnswer, Fault::Hold, Fault::LoseAnswer] {
         let trap = scene.broker.proxy.trap(END_TXN, 2, fault);
-        trap.sprung().await;
+        scene.until_sprung(&trap).await?;
         scene.broker.proxy.cut();
         scene.events_arrive(50).await?;
     }
@@ -82,7 +82,7 @@ async fn at_least_once_a_kill_repeats_rows_and_loses_none() -> Result<()> {
     for fault in [Fault::Hold, Fault::LoseAnswer] {
         let trap = scene.broker.proxy.trap(PRODUCE, 20, fault);
         scene.restart_connector_with(&["delivery=at-least-once"])?;
-        trap.sprung().await;
+        scene.until_sprung(&trap).await?;
         scene.kill_connector().await?;
     }
     scene.restart_connector_with(&["delivery=at-least-once"])?;

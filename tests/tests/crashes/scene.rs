@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
+use pillion_tests::proxy::Trap;
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::Writers;
 
@@ -111,6 +112,12 @@ impl Scene {
     /// Other keys are written from now on, some 50 rows a second.
     pub(crate) fn slow_writers(&mut self) {
         self.writers = Writers::of_keys("slow", &self.postgres.url(), 2, Duration::from_millis(100));
+    }
+
+    /// Waits until the connector's request reaches the trap. A connector that has exited never sends it.
+    pub(crate) async fn until_sprung(&self, trap: &Trap) -> Result<()> {
+        let sprung = tokio::time::timeout(PATIENCE, trap.sprung()).await;
+        sprung.with_context(|| format!("the connector did not send the expected request:\n{}", self.connector.log()))
     }
 
     /// Waits until so many more events have come, for as long as some come.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use pillion_test_kit::postgres::Rows;
-use pillion_test_kit::{PATIENCE, Pillion, wait_for};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::proxy::{END_TXN, Fault, PRODUCE, Trap};
 use tokio_postgres::Client;
@@ -52,7 +52,7 @@ async fn rows_of_a_snapshot_come_once_though_the_connector_is_killed_at_every_st
     let held = scene.broker.proxy.trap(PRODUCE, 3, Fault::Hold);
     // With its default buffer the connector can read all rows before the held request stops it, and then never splits.
     scene.restart_connector_with(&["max.bytes.in.flight=1048576", "max.row.bytes=65536"])?;
-    held.sprung().await;
+    scene.until_sprung(&held).await?;
     tokio::time::sleep(LONGER_THAN_ONE_TRANSACTION).await;
     let trap = scene.broker.proxy.trap(END_TXN, 1, Fault::LoseAnswer);
     held.release();
@@ -173,6 +173,6 @@ async fn late_row(postgres: &Server, number: u32) -> Result<Client> {
 
 /// SIGKILL of the connector once the trap has sprung.
 async fn killed_at(scene: &mut Scene, trap: &Trap) -> Result<()> {
-    tokio::time::timeout(PATIENCE, trap.sprung()).await.with_context(|| scene.connector.log())?;
+    scene.until_sprung(trap).await?;
     scene.kill_connector().await
 }

@@ -23,7 +23,7 @@ async fn a_standby_takes_over_from_a_killed_connector() -> Result<()> {
 async fn a_connector_that_lost_its_slot_with_a_transaction_open_is_fenced_by_the_standby() -> Result<()> {
     let mut scene = Scene::set().await?;
     let trap = scene.broker.proxy.trap(END_TXN, 3, Fault::Hold);
-    trap.sprung().await;
+    scene.until_sprung(&trap).await?;
     // The standby's way to the broker is its own. The first one's walsender ends as at a network's partition.
     let address = scene.bootstrap();
     let standby = connector(&scene.postgres.url(), &scene.broker.address(), &[])?;
