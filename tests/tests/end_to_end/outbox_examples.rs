@@ -206,10 +206,12 @@ async fn check_model_in_dev(kind: &str, script: &str, reset: &str) -> Result<()>
 
 /// Builds a program by its script, which fetches what it needs. One at a time: two are built in one folder.
 async fn built(kind: &str) -> Result<Vec<String>> {
-    // A file lock, because tests may be separate processes.
-    let script = examples().join("build.sh");
-    let lock = std::fs::File::open(&script)?;
+    // Kinds such as java-jdbc and java-spring share a directory and a build. The lock is on that directory, because tests
+    // may be separate processes.
+    let directory = kind.split_once('-').map_or(kind, |(language, _)| language);
+    let lock = std::fs::File::open(examples().join(directory))?;
     let _lock = tokio::task::spawn_blocking(move || lock.lock().map(|()| lock)).await??;
+    let script = examples().join("build.sh");
     Ok(succeed(tool(script).arg(kind)).await?.lines().map(str::to_owned).collect())
 }
 
