@@ -225,8 +225,9 @@ async fn long_transactions(year: &mut Year) -> Result<()> {
 /// Kills pillion while a recovery waits for its slot, and then twice at some time after it has got one.
 async fn kill_recovery(year: &mut Year) -> Result<()> {
     for is_waiting in [true, false, false] {
-        retention::suspend_expiry(year).await?;
         open_gap_without_slot(year).await?;
+        // Pillion is disconnected now, so the interrupted recovery cannot continue with the suspended retention.
+        retention::suspend_expiry(year).await?;
         let blocker = begin(year, "long1").await?;
         retention::resume_expiry(year).await?;
         year.services[0].reconnect();

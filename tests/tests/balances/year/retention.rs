@@ -1,7 +1,8 @@
 //! Keeps the time of an outage from counting against the retentions.
 //!
 //! Real retentions are days long, and pillion rightly stops if an outage outlasts them. This year's are about a minute, which
-//! a slow machine can need for an upgrade or a restore. A recovery beside expiry still has that minute, like any other wait.
+//! a slow machine can need for an upgrade or a restore. Events that call `resume_expiry` recover beside expiry, and all of
+//! one event's recoveries must then fit into that minute. The other outages keep expiry suspended until they end.
 
 use std::time::{Duration, Instant};
 
