@@ -204,7 +204,7 @@ async fn check_model_in_dev(kind: &str, script: &str, reset: &str) -> Result<()>
     dev.stop().await
 }
 
-/// Builds a program by its script, which fetches what it needs. One at a time: two are built in one folder.
+/// Builds a program by its script, which fetches what it needs.
 async fn built(kind: &str) -> Result<Vec<String>> {
     // Kinds such as java-jdbc and java-spring share a directory and a build. The lock is on that directory, because tests
     // may be separate processes.
