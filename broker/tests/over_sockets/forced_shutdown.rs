@@ -2,6 +2,8 @@
 //! devices, so the tests are ignored unless `make test-all` runs as root or in CI.
 
 use std::fs::{self, File};
+use std::io::Read;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -15,6 +17,16 @@ const PARTITIONS: i32 = 3;
 /// A start takes about half of it.
 const START_MICROSECONDS: u64 = 30_000;
 
+/// Starts a process that holds a copy of all current mounts until its input is closed, as the tests of a full disk do.
+fn hold_mount_namespace() -> Child {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", "echo; exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut process = command.spawn().expect("unshare starts");
+    let output = process.stdout.as_mut().expect("the output is piped");
+    output.read_exact(&mut [0]).expect("the namespace is created");
+    process
+}
+
 #[test]
 #[ignore = "needs root and loop devices"]
 fn as_root_a_file_system_shut_down_forgets_what_was_not_synced() {
@@ -23,8 +35,10 @@ fn as_root_a_file_system_shut_down_forgets_what_was_not_synced() {
     fs::write(&kept, "kept").expect("writes");
     File::open(&kept).and_then(|file| file.sync_all()).expect("syncs");
     fs::write(&lost, "lost").expect("writes");
+    let mut namespace = hold_mount_namespace();
     ext4.power().cut();
     ext4.remount();
+    namespace.wait().expect("the process ends when its input is closed");
     assert_eq!(fs::read_to_string(&kept).expect("is there"), "kept");
     assert!(fs::read(&lost).unwrap_or_default().is_empty(), "the shutdown is no power cut");
 }

@@ -74,6 +74,10 @@ impl Ext4 {
     pub(crate) fn remount(&mut self) {
         run(Command::new("umount").arg(self.root())).expect("nobody uses it");
         self.is_mounted = false;
+        // A mount namespace that another process has created meanwhile holds a copy of the mount, and mounting again would
+        // reuse that stopped file system. Removing the mount point detaches it in every namespace.
+        fs::remove_dir(self.root()).expect("the mount point can be removed");
+        fs::create_dir(self.root()).expect("the mount point can be created");
         self.try_mount().expect("it could be mounted before");
     }
 
