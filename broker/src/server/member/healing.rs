@@ -60,24 +60,12 @@ impl Shared {
 
     async fn heal(&self, verifier: &Verifier, Finding { log, offset, age }: Finding) {
         let (view, mut is_replaceable) = (Arc::clone(&self.view.borrow()), false);
-        let register = &verifier.broker.partitions.metrics.damage;
         for donor in view.members.iter().filter(|member| member.node_id != view.node_id) {
             match self.patch_from(donor, verifier, log, offset).await {
-                Outcome::Healed => {
-                    let (log, donor) = (log_name(verifier, log), donor.node_id);
-                    tracing::info!(log, offset, donor, "replaced damaged batches by another member's");
-                }
-                Outcome::Replaceable => {
-                    is_replaceable |= view.live_in_sync().any(|node_id| node_id == donor.node_id);
-                    continue;
-                }
-                Outcome::Unavailable => continue,
+                Outcome::Healed => return,
+                Outcome::Replaceable => is_replaceable |= view.live_in_sync().any(|node_id| node_id == donor.node_id),
+                Outcome::Unavailable => {}
             }
-            register.clear(log, offset);
-            register.healed.add(1);
-            // The pass has skipped the batches that follow the damage.
-            register.suspect(log, offset);
-            return;
         }
         if is_replaceable && age >= NEW_COPY_DELAY {
             verifier.run_blocking(move |verifier| request_new_copy(verifier, log, offset)).await;
@@ -98,7 +86,15 @@ impl Shared {
             };
             outcome = if batches.try_get_u8() == Ok(1) { Outcome::Replaceable } else { Outcome::Unavailable };
             let length = batches.len() as u64;
-            let patch = move |it: &Verifier| it.with_segment(log, offset, |segment| segment.patch(offset, &batches));
+            let donor_id = donor.node_id;
+            // The end of a term cancels this task but lets the blocking work finish, so that work records its own result.
+            let patch = move |verifier: &Verifier| {
+                let patched = verifier.with_segment(log, offset, |segment| segment.patch(offset, &batches));
+                if matches!(patched, Some(Ok(true))) {
+                    record_healing(verifier, log, offset, donor_id);
+                }
+                patched
+            };
             match verifier.run_blocking(patch).await {
                 Some(Ok(true)) => return Outcome::Healed,
                 Some(Ok(false)) => pace(length).await,
@@ -114,6 +110,15 @@ impl Shared {
         }
         outcome
     }
+}
+
+fn record_healing(verifier: &Verifier, log: LogKey, offset: i64, donor: i32) {
+    tracing::info!(log = log_name(verifier, log), offset, donor, "replaced damaged batches by another member's");
+    let register = &verifier.broker.partitions.metrics.damage;
+    register.clear(log, offset);
+    register.healed.add(1);
+    // The pass has skipped the batches that follow the damage.
+    register.suspect(log, offset);
 }
 
 /// The response to a request. Blocks.
