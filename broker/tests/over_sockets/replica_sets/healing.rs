@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use pillion_broker::{Disk, ReplicaSetCommand, SimulatedDisk};
+use pillion_wire::messages::ApiVersionsRequest;
 
 use crate::crash::machine::Machine;
 use crate::replica_sets::set::{Set, TOPIC};
@@ -98,6 +99,37 @@ fn damage_that_nobody_has_intact_is_reported_and_kept_until_somebody_has() {
     flip(set.disk(1), SEGMENT, byte);
     await_counts(&set, 2, 0, 1);
     await_counts(&set, 1, 0, 0);
+    assert_whole(&set, 5_000);
+}
+
+#[test]
+fn a_repair_that_outlasts_its_term_is_counted() {
+    let set = filled(2, 5_000);
+    let byte = position_of(set.disk(1), SEGMENT, 2) + 70;
+    let intact_byte = content(set.disk(1), SEGMENT)[byte];
+    // Both copies are damaged, so that no repair begins before the test is ready for it.
+    (1..=2).for_each(|node| flip(set.disk(node), SEGMENT, byte));
+    lead_in_turn(&set);
+    (1..=2).for_each(|node| await_counts(&set, node, 1, 0));
+    let leader = set.leader();
+    let donor = set.followers()[0];
+    let mut client = set.client(leader);
+    // A response shows that the current term has accepted the connection.
+    client.call(&ApiVersionsRequest::default(), 0);
+
+    let held_syncs = set.disk(leader).hold_syncs_of(SEGMENT);
+    flip(set.disk(donor), SEGMENT, byte);
+    eventually("the patch's write", || content(set.disk(leader), SEGMENT)[byte] == intact_byte);
+    std::thread::scope(|scope| {
+        // The switchover waits for the former leader to follow, and so for the sync.
+        scope.spawn(|| set.execute(ReplicaSetCommand::Switchover { to: Some(donor) }).expect("it is in sync"));
+        // A term closes its connections when it cancels its tasks.
+        client.expect_closed();
+        assert_eq!(set.observer(leader).healed_ranges(), Some(0), "the patch still waits for its sync");
+        held_syncs.release();
+    });
+
+    await_counts(&set, leader, 0, 1);
     assert_whole(&set, 5_000);
 }
 
