@@ -90,18 +90,20 @@ impl Shared {
             // The end of a term cancels this task but lets the blocking work finish, so that work records its own result.
             let patch = move |verifier: &Verifier| {
                 let patched = verifier.with_segment(log, offset, |segment| segment.patch(offset, &batches));
-                if matches!(patched, Some(Ok(true))) {
-                    record_healing(verifier, log, offset, donor_id);
+                match &patched {
+                    Some(Ok(true)) => record_healing(verifier, log, offset, donor_id),
+                    Some(Err(error)) => {
+                        let log = log_name(verifier, log);
+                        tracing::warn!(log, %error, "cannot replace damaged batches. Check the disk");
+                    }
+                    Some(Ok(false)) | None => {}
                 }
                 patched
             };
             match verifier.run_blocking(patch).await {
                 Some(Ok(true)) => return Outcome::Healed,
                 Some(Ok(false)) => pace(length).await,
-                Some(Err(error)) => {
-                    tracing::warn!(log = log_name(verifier, log), %error, "cannot replace damaged batches. Check the disk");
-                    break;
-                }
+                Some(Err(_)) => break,
                 None => return Outcome::Unavailable,
             }
             if length < u64::from(bytes_max) {
