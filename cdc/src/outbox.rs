@@ -14,10 +14,10 @@ pub use crate::admin::prune::{PruneOptions, Pruned, prune};
 pub use crate::admin::republish::{
     FromError, Plan, PlannedTable, RepublishError, RepublishFrom, Republished, plan, republish, republish_with,
 };
-pub use crate::admin::row_time::NoRowTime;
 pub use crate::catalog::Source;
 pub use crate::publish::inspection::ClusterHealth;
 pub use crate::setup::{
     Interval, Setup, SetupInspection, apply, apply_capture, apply_inbox, inbox_statements, init_sql, init_statements,
     inspect,
 };
+pub use crate::source::stored::NoRowTime;

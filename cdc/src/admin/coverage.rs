@@ -21,7 +21,6 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::row_time::NoRowTime;
 use crate::config::ConnectorConfig;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{self, CheckFailure};
@@ -29,6 +28,7 @@ use crate::progress::Progress;
 use crate::publish::inspection;
 use crate::source::polling::identity;
 use crate::source::polling::window::Window;
+use crate::source::stored::NoRowTime;
 use crate::source::stored::{TransactionIds, parse_snapshot};
 
 #[cfg(test)]

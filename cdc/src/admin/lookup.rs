@@ -9,6 +9,7 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, TableName, ask};
 use crate::router::TopicRoute;
 use crate::router::context::column_names;
+use crate::source::stored::Chronology;
 
 /// The subject of a lookup.
 #[derive(Debug, Clone, Copy)]
@@ -80,8 +81,9 @@ pub async fn outbox_rows(config: &ConnectorConfig, term: Term<'_>, published: &[
     let mut rows = Vec::new();
     for table in catalog.map_err(reason)?.tables {
         let term = Term { limit: term.limit - rows.len(), ..term };
-        let time = super::row_time::of_table(control.client(), table.name(), &config.router).await.map_err(reason)?;
-        let field = time.map(|time| format!(", {}", milliseconds(&time.expression))).unwrap_or_default();
+        let chronology = Chronology::read(control.client(), table.name(), &config.router).await.map_err(reason)?;
+        let field =
+            chronology.event_time().map(|time| format!(", {}", milliseconds(&time.expression))).unwrap_or_default();
         rows.extend(select(&control, config, table.name(), term, &field, &unpublished).await?);
     }
     Ok(rows)

@@ -13,7 +13,6 @@ pub(crate) mod outbox_only;
 pub(crate) mod probe;
 pub(crate) mod prune;
 pub(crate) mod republish;
-pub(crate) mod row_time;
 pub(crate) mod skipped_rows;
 pub(crate) mod snapshot;
 mod stored_state;

@@ -185,7 +185,6 @@ const ORDERS: &[Order] = &[
             "probe",
             "coverage",
             "holder",
-            "row_time",
             "outbox_only",
             "stored_state",
         ],

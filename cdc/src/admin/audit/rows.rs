@@ -6,15 +6,14 @@ use super::covered::{self, Covered};
 use super::entries::{Flags, Id, Key, NO_TOPIC, Place, Row, TopicNames};
 use super::report::{Audit, Unverifiable};
 use super::{AuditError, AuditStage, Context};
-use crate::admin::row_time;
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::{ControlError, Lsn, ask};
 use crate::preflight::schemas::with_schemas;
 use crate::progress::SourceName;
 use crate::readback::Sorter;
-use crate::router::{Poison, PoisonContent, RouterOptions, TableLayout};
+use crate::router::{Poison, PoisonContent, TableLayout};
 use crate::source::polling::identity;
-use crate::source::stored::{self, Table, TableReader};
+use crate::source::stored::{self, Chronology, Table, TableReader};
 
 /// The system columns that [`place`] reads.
 pub(super) const PLACE_COLUMNS: [&str; 4] = ["xmin", "cmin", "tableoid", "ctid"];
@@ -81,15 +80,10 @@ pub(super) async fn scan(context: Context<'_>, report: &mut Audit) -> Result<Sca
 impl Expressions {
     async fn of(context: Context<'_>, table: &Table) -> Result<Expressions, AuditError> {
         let (client, router) = (context.control.client(), &context.config.router);
-        // The event's own timestamp is the last choice: it need not be the time at which the row was written.
-        let written = RouterOptions { event_timestamp: None, ..router.clone() };
-        let mut time = row_time::of_table(client, table.name(), &written).await?;
-        if time.is_err() {
-            time = row_time::of_table(client, table.name(), router).await?;
-        }
+        let time = Chronology::read(client, table.name(), router).await?.write_time();
         let since_ms = context.options.since_ms.filter(|since| *since > 0);
         let time = match time {
-            Ok(time) => time.expression,
+            Ok(time) => time,
             Err(error) if since_ms.is_some() => {
                 return Err(AuditError::NotReady(format!("{error}; or audit every row with --since all")));
             }

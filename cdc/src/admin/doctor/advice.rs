@@ -7,6 +7,7 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError};
 use crate::preflight::slot;
 use crate::router::RouterOptions;
+use crate::source::stored::Chronology;
 
 /// Sessions that say nothing for this long are ended; a shorter time ends some that are only slow.
 const SENDER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -64,29 +65,15 @@ pub(super) async fn row_order(
     catalog: &Catalog,
     router: &RouterOptions,
 ) -> Result<Vec<String>, ControlError> {
-    let query =
-        "select bool_or(is_time and value = 'clock_timestamp()' and (attname = 'created_at' or attname <> $2)) is true,
-            bool_or(exists (select from pg_sequence where seqcache = 1 and seqincrement = 1
-                and seqrelid = pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass)) is true,
-            bool_or(is_time) filter (where attname = 'created_at')
-        from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum),
-            pg_get_expr(adbin, adrelid) value, lateral (select atttypid = 'timestamptz'::regtype) t (is_time)
-        where attrelid = $1::oid and attnum > 0 and not attisdropped";
-    let (business_time, mut warnings) = (router.event_timestamp.as_deref().unwrap_or_default(), Vec::new());
+    let mut warnings = Vec::new();
     for table in catalog.tables.iter().map(|table| table.root()).filter(|root| root.is_readable) {
-        let row = client.query_one(query, &[&table.oid.to_string(), &business_time]).await?;
-        let (has_clock, has_sequence): (bool, bool) = (row.try_get(0)?, row.try_get(1)?);
-        if has_clock || has_sequence && catalog.tables.len() == 1 {
+        let chronology = Chronology::read(client, &table.name, router).await?;
+        if chronology.has_exact_order(catalog.tables.len()) {
             continue;
         }
-        // Adding a column with a volatile default would rewrite the table, and make old rows look new.
-        let change = match row.try_get(2)? {
-            Some(true) => "ALTER created_at",
-            Some(false) => "ADD inserted_at timestamptz, ALTER inserted_at",
-            None => "ADD created_at timestamptz, ALTER created_at",
-        };
+        let clauses = chronology.clauses_for_exact_times();
         warnings.push(format!(
-            "table {} does not record the order of its rows, so on.gap=recover may reorder a key's events. Run `ALTER TABLE {} {change} SET DEFAULT clock_timestamp()`",
+            "table {} does not record the order of its rows, so on.gap=recover may reorder a key's events. Run `ALTER TABLE {} {clauses}`",
             table.name,
             table.name.quoted()
         ));

@@ -8,11 +8,10 @@ use pillion_trace_context::causes;
 use thiserror::Error;
 
 use super::id_set::IdSet;
-use super::{PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transaction};
+use super::{IS_OLD, PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transaction};
 use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
-use crate::admin::row_time;
 use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, identifier, literal};
@@ -24,6 +23,7 @@ use crate::progress::{SourceName, recreated_slot};
 use crate::publish::{KafkaCluster, PublishError};
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
+use crate::source::stored::{Chronology, widen};
 use crate::status::State;
 
 /// The other logical slots of the database, without the copies for backups. A slot's `catalog_xmin` is a transaction
@@ -156,7 +156,8 @@ impl<'a> Holds<'a> {
         let mut updates = count_updates().await?;
         let (found, mut has_columns) = (self.count_rows(&precedes).await?, true);
         for table in &self.catalog.tables {
-            has_columns &= row_time::of_table(client, table.name(), &self.config.router).await??.column.is_some();
+            has_columns &=
+                Chronology::read(client, table.name(), &self.config.router).await?.event_time()?.column.is_some();
         }
         let mut is_redated = false;
         if let Some(first) = mark.earlier.filter(|first| (found.count + 1..i64::MAX).contains(&first.count)) {
@@ -415,8 +416,8 @@ impl<'a> Holds<'a> {
     }
 
     async fn keeps_old_rows(&self, may_go: &str) -> Result<bool, PruneError> {
-        let (cutoff, covered) = (literal(&self.rule.cutoff), self.rule.coverage.condition());
-        self.has_row(&format!("{ROW_TIME} < {cutoff}::timestamptz and {covered} and not ({may_go})")).await
+        let covered = self.rule.coverage.condition();
+        self.has_row(&format!("{IS_OLD} and {covered} and not ({may_go})")).await
     }
 
     async fn has_row(&self, condition: &str) -> Result<bool, PruneError> {
@@ -440,9 +441,12 @@ impl<'a> Holds<'a> {
     async fn select(&self, columns: &str, condition: &str) -> Result<Vec<tokio_postgres::Row>, PruneError> {
         let (client, mut rows) = (self.control.client(), Vec::new());
         for table in &self.catalog.tables {
-            let time = row_time::of_table(client, table.name(), &self.config.router).await??.expression;
+            let chronology = Chronology::read(client, table.name(), &self.config.router).await?;
             let query = format!("select {columns} from {} {ROW} where {condition}", table.name().quoted());
-            rows.extend(in_transaction(client, client.query(&query.replace(ROW_TIME, &time), &[])).await?);
+            let query = query
+                .replace(ROW_TIME, &chronology.event_time()?.expression)
+                .replace(IS_OLD, &self.rule.is_old(&chronology)?);
+            rows.extend(in_transaction(client, client.query(&query, &[])).await?);
         }
         Ok(rows)
     }
@@ -453,7 +457,7 @@ fn written_after(time_ms: i64) -> String {
     format!("({ROW_TIME} >= to_timestamp(({time_ms} + 1) / 1000.0)) is true")
 }
 
-/// The latest transaction up to `next` that has this 32-bit id.
+/// [`widen`] for the signed numbers that queries return.
 fn with_epoch(id: i64, next: i64) -> i64 {
-    next - (next - id).rem_euclid(1 << 32)
+    widen(id as u32, next.cast_unsigned()).cast_signed()
 }

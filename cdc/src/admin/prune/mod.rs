@@ -19,18 +19,21 @@ mod whole_partitions;
 use std::time::Duration;
 
 use super::coverage::{self, Coverage, PruneError};
-use super::row_time;
 use crate::catalog::{Catalog, Member, OutboxTable};
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::PRUNE;
+use crate::postgres::quoting::literal;
 use crate::postgres::{Client, Control, TableName};
 use crate::preflight::{self, Check};
 use crate::setup::partitions;
+use crate::source::stored::Chronology;
 
 /// The alias of the table in every query that has a [`Rule`]'s conditions.
 const ROW: &str = "pillion_row";
-/// Stands for the time of a row in those conditions. No name or constant contains it.
-const ROW_TIME: &str = "\0";
+/// Stands for the time of a row's event in those conditions. No name or constant contains it.
+const ROW_TIME: &str = "\0time";
+/// Stands for [`Rule::is_old`] in the same way.
+const IS_OLD: &str = "\0old";
 
 /// What is removed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +74,11 @@ struct Rule {
 }
 
 impl Rule {
+    /// SQL: whether a row is old enough. It is NULL if the row's time is unknown.
+    fn is_old(&self, table: &Chronology) -> Result<String, PruneError> {
+        Ok(format!("({} < {}::timestamptz)", table.latest_time()?, literal(&self.cutoff)))
+    }
+
     /// SQL: whether a row of `member` is published. Never NULL.
     fn is_published(&self, table: &OutboxTable, member: &Member) -> String {
         let mut condition = format!("({} and {} and {}", self.coverage.condition(), member.row_filter(), self.only);
@@ -161,11 +169,11 @@ async fn prune_table(
     options: &PruneOptions,
 ) -> Result<Pruned, PruneError> {
     let table = outbox.name();
-    let time = row_time::of_table(client, table, &config.router).await??;
+    let chronology = Chronology::read(client, table, &config.router).await?;
     let mut pruned =
         Pruned { table: table.clone(), rows: 0, partitions: Vec::new(), kept: Vec::new(), batches_locked: 0 };
     let mut is_in_use = false;
-    for leaf in in_transaction(client, whole_partitions::leaves(client, outbox, &time, rule)).await? {
+    for leaf in in_transaction(client, whole_partitions::leaves(client, outbox, &chronology, rule)).await? {
         let mut is_kept = !(leaf.is_old && leaf.is_owned);
         // Dropping takes the whole table for a moment: whoever has it has it for the next partition too, and
         // inserts should not wait again for nothing.
@@ -178,7 +186,7 @@ async fn prune_table(
             is_kept = outcome == whole_partitions::Outcome::HasUnpublished && leaf.is_filtered;
         }
         if is_kept && !leaf.is_new {
-            rows::delete(client, &leaf, &time, rule, options, &mut pruned).await?;
+            rows::delete(client, &leaf, options, &mut pruned).await?;
         }
     }
     if !options.dry_run

@@ -1,10 +1,8 @@
 //! Rows one by one, in batches by place: the table is read through once, however many rows stay.
 
 use super::whole_partitions::{Leaf, is_lock_timeout};
-use super::{PruneError, PruneOptions, Pruned, Rule, in_transaction};
-use crate::admin::row_time::RowTime;
+use super::{PruneError, PruneOptions, Pruned, in_transaction};
 use crate::postgres::Client;
-use crate::postgres::quoting::literal;
 
 /// Rows in a page where nothing is known of the table.
 const ROWS_IN_PAGE: f64 = 40.0;
@@ -13,13 +11,11 @@ const ROWS_IN_PAGE: f64 = 40.0;
 pub(super) async fn delete(
     client: &Client,
     leaf: &Leaf,
-    time: &RowTime,
-    rule: &Rule,
     options: &PruneOptions,
     pruned: &mut Pruned,
 ) -> Result<(), PruneError> {
     let rows = &leaf.rows;
-    let condition = format!("{} < {}::timestamptz and {}", time.expression, literal(&rule.cutoff), leaf.is_published);
+    let condition = &leaf.is_removable;
     if options.dry_run {
         let count: i64 =
             client.query_one(&format!("select count(*) from {rows} and {condition}"), &[]).await?.try_get(0)?;

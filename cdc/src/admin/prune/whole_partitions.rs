@@ -3,12 +3,12 @@
 use tokio_postgres::error::SqlState;
 
 use super::{PruneError, PruneOptions, Pruned, ROW, ROW_TIME, Rule};
-use crate::admin::row_time::RowTime;
 use crate::catalog::OutboxTable;
 use crate::postgres::profile::DROP_PARTITION;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, TableName};
 use crate::setup::partitions::Interval;
+use crate::source::stored::Chronology;
 
 /// A table that holds rows: a partition, an inheritance child or parent, or a plain table.
 pub(super) struct Leaf {
@@ -19,8 +19,8 @@ pub(super) struct Leaf {
     pub(super) is_new: bool,
     /// Whether we may drop it.
     pub(super) is_owned: bool,
-    /// SQL: whether a row of it is published.
-    pub(super) is_published: String,
+    /// SQL: whether a row of it is old and published. Never NULL.
+    pub(super) is_removable: String,
     pub(super) is_filtered: bool,
     /// SQL for FROM and the start of WHERE. A role with privileges only on the outbox table gets at the rows through it.
     pub(super) rows: String,
@@ -44,7 +44,7 @@ const BOUNDS: &str = r"substring(pg_get_expr(c.relpartbound, c.oid) from 'FROM \
 pub(super) async fn leaves(
     client: &Client,
     table: &OutboxTable,
-    time: &RowTime,
+    chronology: &Chronology,
     rule: &Rule,
 ) -> Result<Vec<Leaf>, PruneError> {
     let query = format!(
@@ -60,18 +60,21 @@ pub(super) async fn leaves(
             is_partition and pg_has_role(relowner, 'usage')
         from leaf order by lower nulls last, relname"
     );
+    let time = chronology.event_time()?;
+    let is_old = rule.is_old(chronology)?;
     let (root, column) = (table.root().oid.to_string(), time.column.clone().unwrap_or_default());
     let oids = array(table.leaves().map(|leaf| leaf.oid));
     let mut leaves = Vec::new();
     for row in client.query(&query, &[&root, &column, &rule.cutoff, &oids]).await? {
         let oid: u32 = row.try_get(0)?;
         let Some(member) = table.leaves().find(|leaf| leaf.oid == oid) else { continue };
+        let is_published = rule.is_published(table, member).replace(ROW_TIME, &time.expression);
         leaves.push(Leaf {
             table: member.name.clone(),
             is_old: row.try_get(1)?,
             is_new: row.try_get(2)?,
             is_owned: row.try_get(3)?,
-            is_published: rule.is_published(table, member).replace(ROW_TIME, &time.expression),
+            is_removable: format!("({is_old} is true and {is_published})"),
             is_filtered: member.row_filter() != "true",
             rows: match member.is_readable {
                 true => format!("only {} {ROW} where true", member.name.quoted()),
@@ -108,7 +111,7 @@ pub(super) async fn drop_one(
     pruned: &mut Pruned,
 ) -> Result<Outcome, PruneError> {
     let name = leaf.table.quoted();
-    let unpublished = format!("select exists (select from {name} {ROW} where not {})", leaf.is_published);
+    let unpublished = format!("select exists (select from {name} {ROW} where not {})", leaf.is_removable);
     if options.dry_run {
         if leaf.is_filtered && client.query_one(&unpublished, &[]).await?.try_get(0)? {
             return Ok(Outcome::HasUnpublished);
@@ -137,7 +140,9 @@ pub(super) async fn drop_one(
             Ok(Outcome::Dropped)
         }
         Ok(false) => {
-            pruned.kept.push(format!("{} has rows that are not known to be published", leaf.table));
+            pruned
+                .kept
+                .push(format!("{} has rows that are not known to be published, or were written recently", leaf.table));
             Ok(Outcome::HasUnpublished)
         }
         Err(error) if is_lock_timeout(&error) => {

@@ -3,10 +3,10 @@
 use pillion_trace_context::causes;
 use thiserror::Error;
 
-use crate::admin::row_time::NoRowTime;
 use crate::postgres::{ControlError, Lsn};
 use crate::publish::PublishError;
 use crate::router::{LayoutError, TopicRouteError};
+use crate::source::stored::NoRowTime;
 use crate::source::stored::TableError;
 
 /// Nothing was published, or not everything.

@@ -3,11 +3,10 @@
 use tokio_postgres::error::SqlState;
 
 use super::{RepublishError, RepublishFrom};
-use crate::admin::row_time::{self, RowTime};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError, Lsn};
-use crate::source::stored::Table;
+use crate::source::stored::{Chronology, RowTime, Table};
 
 /// The order in which one transaction wrote its rows: by statement, for a later one may fill space that vacuum has freed.
 const WITHIN_TRANSACTION: &str = "t.cmin::text::int8, t.tableoid, t.ctid";
@@ -71,7 +70,8 @@ pub(super) async fn selection(
     let (table, filter) = (table.name(), &table.filter);
     let has_commit_times: bool =
         client.query_one("select current_setting('track_commit_timestamp') = 'on'", &[]).await?.try_get(0)?;
-    let row_time = row_time::of_table(client, table, &config.router).await?;
+    let chronology = Chronology::read(client, table, &config.router).await?;
+    let row_time = chronology.event_time();
     let name = table.quoted();
     if let RepublishFrom::Lsn(_) = from {
         // Positions need no times; a record's timestamp is then that of its being published again.
@@ -96,7 +96,8 @@ pub(super) async fn selection(
             let (own, of_event) = match holder == table {
                 true => (order.clone(), order.clone()),
                 false => {
-                    (moment(&time), moment(&row_time::of_table(client, holder, &config.router).await??.expression))
+                    let of_holder = Chronology::read(client, holder, &config.router).await?.event_time()?;
+                    (moment(&time), moment(&of_holder.expression))
                 }
             };
             let (holder, id_column, id) = (holder.quoted(), identifier(&config.router.event_id), literal(id));

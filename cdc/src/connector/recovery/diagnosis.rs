@@ -19,6 +19,7 @@ use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
 use crate::source::polling::{self, identity};
 use crate::source::replication::slot_position;
+use crate::source::stored::widen;
 
 const RECOVERIES_MAX: u32 = 5;
 /// The most transaction ids by which a savepoint is assumed to follow its transaction.
@@ -186,7 +187,7 @@ async fn without_savepoints(outbox: &Outbox<'_>, point: &Point, found: &Witnesse
     let mut streamed = found.clone();
     for (table, witness) in &mut streamed {
         let Some(xid) = point.witnesses.get(table).map(|it| it.xid) else { continue };
-        let full_xid = outbox.next_xid.saturating_sub((outbox.next_xid as u32).wrapping_sub(xid).into());
+        let full_xid = widen(xid, outbox.next_xid);
         if (1..=SAVEPOINT_DISTANCE_MAX).contains(&witness.xid.wrapping_sub(xid))
             && outbox.has_default_times()
             && outbox.has_rows_before(full_xid).await?

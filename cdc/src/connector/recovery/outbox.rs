@@ -11,22 +11,9 @@ use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::Witness;
-use crate::source::stored::{self, Rows, Table, TableReader, TransactionIds, limit_row};
+use crate::source::stored::{self, Chronology, Rows, Table, TableReader, TransactionIds, limit_row, widen};
 
 const FETCH_ROWS: u32 = 4096;
-
-/// The columns that say when a row was inserted, best first. A time without a zone could be off by hours.
-const TIME_COLUMN: &str = "select attname::text, coalesce(value = 'clock_timestamp()', false), value is not null
-    from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum), pg_get_expr(adbin, adrelid) value
-    where attrelid = $1::oid and not attisdropped and atttypid = 'timestamptz'::regtype
-      and (attname = 'created_at' or attname <> $2 and value in ('clock_timestamp()', 'now()', 'CURRENT_TIMESTAMP'))
-    order by 2 desc, attname <> 'created_at', attnum limit 1";
-/// A sequence whose values are cached, or handed out in blocks, is not in the order of insertion.
-const SEQUENCE_COLUMN: &str = "select attname::text from pg_attribute, pg_sequence
-    where attrelid = $1::oid and attnum > 0 and seqcache = 1 and seqincrement = 1
-      and seqrelid = case when attrelid = $1::oid and not attisdropped
-          then pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass end
-    order by attnum limit 1";
 
 /// The tables, which are locked until the transaction ends.
 pub(super) struct Outbox<'a> {
@@ -34,18 +21,10 @@ pub(super) struct Outbox<'a> {
     config: &'a ConnectorConfig,
     pub(super) tables: Vec<Table>,
     /// For each table.
-    times: Vec<Option<TimeColumn>>,
-    /// The column that orders a single table whose time does not.
-    sequence: Option<String>,
+    chronologies: Vec<Chronology>,
     pub(super) next_xid: u64,
     /// A time by which every row in the snapshot was committed.
     pub(super) now_ms: i64,
-}
-
-struct TimeColumn {
-    name: String,
-    is_exact: bool,
-    has_default: bool,
 }
 
 /// A row that may be unpublished.
@@ -72,53 +51,38 @@ impl<'a> Outbox<'a> {
         let client = control.client();
         client.batch_execute(&stored::begin(snapshot)).await?;
         let tables = TableReader::new(&config.tables, &config.publication).open(client).await?;
-        let (mut times, mut sequence) = (Vec::new(), None);
-        let business_time = config.router.event_timestamp.as_deref().unwrap_or_default();
-        for oid in tables.iter().map(|table| table.relation.id.to_string()) {
-            let time = match client.query_opt(TIME_COLUMN, &[&oid, &business_time]).await? {
-                Some(row) => Some(TimeColumn {
-                    name: identifier(row.try_get(0)?),
-                    is_exact: row.try_get(1)?,
-                    has_default: row.try_get(2)?,
-                }),
-                None => None,
-            };
-            if tables.len() == 1
-                && !time.as_ref().is_some_and(|it| it.is_exact)
-                && let Some(row) = client.query_opt(SEQUENCE_COLUMN, &[&oid]).await?
-            {
-                sequence = Some(identifier(row.try_get(0)?));
-            }
-            times.push(time);
+        let mut chronologies = Vec::new();
+        for table in &tables {
+            chronologies.push(Chronology::read(client, table.name(), &config.router).await?);
         }
         let now = "select x::text::int8 + age(x::xid), ceil(1000 * extract(epoch from clock_timestamp()))::int8
             from pg_snapshot_xmax(pg_current_snapshot()) x";
         let now = client.query_one(now, &[]).await?;
         let (next_xid, now_ms) = (now.try_get::<_, i64>(0)?.unsigned_abs(), now.try_get(1)?);
-        Ok(Self { client, config, tables, times, sequence, next_xid, now_ms })
+        Ok(Self { client, config, tables, chronologies, next_xid, now_ms })
     }
 
     pub(super) fn has_times(&self) -> bool {
-        self.times.iter().all(Option::is_some)
+        self.chronologies.iter().all(|table| table.insert_time().is_some())
     }
 
     /// Whether the server fills in the times. An application may store any time.
     pub(super) fn has_default_times(&self) -> bool {
-        self.times.iter().all(|time| time.as_ref().is_some_and(|it| it.has_default))
+        self.chronologies.iter().all(|table| table.insert_time().is_some_and(|it| it.has_default()))
     }
 
     /// Whether each row has the time of its insert, and not of its transaction's start or of another clock.
     pub(super) fn has_exact_times(&self) -> bool {
-        self.times.iter().all(|time| time.as_ref().is_some_and(|it| it.is_exact))
+        self.chronologies.iter().all(Chronology::has_exact_times)
     }
 
     pub(super) fn has_exact_order(&self) -> bool {
-        self.sequence.is_some() || self.has_exact_times()
+        self.chronologies.iter().all(|table| table.has_exact_order(self.tables.len()))
     }
 
     /// Whether a table without times is known to have been updated, which makes its rows look new.
     pub(super) async fn has_untimed_updates(&self) -> Result<bool> {
-        let untimed = self.tables.iter().zip(&self.times).filter(|(_, time)| time.is_none());
+        let untimed = self.tables.iter().zip(&self.chronologies).filter(|(_, it)| it.insert_time().is_none());
         let oids = array(untimed.flat_map(|(table, _)| table.catalog.leaves()).map(|it| it.oid));
         let query = "select from unnest($1::oid[]) oid where pg_stat_get_tuples_updated(oid) > 0 limit 1";
         Ok(self.client.query_opt(query, &[&oids]).await?.is_some())
@@ -138,8 +102,7 @@ impl<'a> Outbox<'a> {
         let changed: Option<i64> = changed.map(|row| row.try_get(0)).transpose()?;
         let members = self.tables.iter().flat_map(|table| &table.catalog.members);
         let mut changes = members.filter_map(|member| member.published.as_ref()?.added_by).chain(changed);
-        let age = |change: i64| u64::from((self.next_xid as u32).wrapping_sub(change as u32));
-        Ok(changes.any(|change| xid + age(change) <= self.next_xid))
+        Ok(changes.any(|change| widen(change as u32, self.next_xid) >= xid))
     }
 
     /// The table of a witness, which may have been named after a partition.
@@ -194,9 +157,9 @@ impl<'a> Outbox<'a> {
         let ids = TransactionIds::Xmin { next: self.next_xid };
         let of_table = |(index, table): (usize, &Table)| {
             let time = self.time(index);
-            let condition = match (bound.xid, &self.times[index]) {
+            let condition = match (bound.xid, self.chronologies[index].insert_time()) {
                 // A server that went back in time gives out the same transaction ids again.
-                (Some(xid), Some(TimeColumn { has_default: true, .. })) => {
+                (Some(xid), Some(column)) if column.has_default() => {
                     format!(
                         "{} OR {time} BETWEEN {} AND clock_timestamp()",
                         ids.at_least(xid),
@@ -211,7 +174,7 @@ impl<'a> Outbox<'a> {
             let values = if self.tables.len() == 1 { table.columns(&leading) } else { texts(table, &leading, width) };
             format!(
                 "SELECT {values}, {} AS place, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
-                self.sequence.as_ref().unwrap_or(&time),
+                self.place(index),
                 ids.value(),
                 table.quoted(),
                 table.filter,
@@ -245,7 +208,15 @@ impl<'a> Outbox<'a> {
     }
 
     fn time(&self, table: usize) -> String {
-        self.times[table].as_ref().map_or("NULL::timestamptz".to_owned(), |it| it.name.clone())
+        self.chronologies[table].insert_time().map_or("NULL::timestamptz".to_owned(), |it| it.quoted())
+    }
+
+    /// SQL for the value that orders a table's rows.
+    fn place(&self, table: usize) -> String {
+        match self.chronologies[table].sequence() {
+            Some(sequence) if self.tables.len() == 1 => sequence.quoted(),
+            _ => self.time(table),
+        }
     }
 }
 

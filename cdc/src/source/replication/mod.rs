@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::stored::widen;
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
 use crate::catalog::{Selection, Tracker};
 use crate::config::{ConnectorConfig, Delivery};
@@ -269,7 +270,8 @@ pub(crate) async fn slot_position(control: &Control, config: &ConnectorConfig) -
         let query = "select d.xmin::text::int8 from pg_description d join pg_publication p on p.oid = d.objoid
             where d.classoid = 'pg_publication'::regclass and p.pubname = $1";
         if let Some(row) = control.client().query_opt(query, &[&config.publication]).await? {
-            first_transaction -= (first_transaction - row.try_get::<_, i64>(0)?).rem_euclid(1 << 32);
+            let recorded_by = row.try_get::<_, i64>(0)? as u32;
+            first_transaction = widen(recorded_by, first_transaction.cast_unsigned()).cast_signed();
         }
     }
     Ok(SlotPosition { confirmed, is_new, is_pending: false, first_transaction })

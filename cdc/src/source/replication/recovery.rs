@@ -8,7 +8,7 @@ use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ControlError, ask};
 use crate::progress::anchor::Sample;
-use crate::source::stored::TransactionIds;
+use crate::source::stored::{TransactionIds, widen};
 
 const LOCK_ATTEMPTS: u32 = 50;
 const LOCK_DELAY: Duration = Duration::from_millis(200);
@@ -35,7 +35,7 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
     // A table that joined after the sample looks old, and is left to the next check.
     let joined = |member: &Member| {
         let added_by = member.published.as_ref().and_then(|it| it.added_by);
-        added_by.map_or(0, |xid| next.saturating_sub((next as u32).wrapping_sub(xid as u32).into()))
+        added_by.map_or(0, |xid| widen(xid as u32, next))
     };
     let Some(horizon) = status.anchor().hold_for_join(catalog.members().map(joined).max().unwrap_or(0)) else {
         return;

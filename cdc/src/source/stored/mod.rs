@@ -4,6 +4,7 @@
 //! Invariant: a value's text is what `pgoutput` sends for it, for both come from the type's output function under the
 //! same settings ([`begin`]). Rows are taken as the server sends them, never more than one at a time.
 
+mod chronology;
 mod rows;
 mod table;
 #[cfg(test)]
@@ -13,9 +14,11 @@ mod transaction_id;
 use crate::postgres::profile::FULL_SCAN;
 use crate::postgres::quoting::literal;
 
+pub use chronology::NoRowTime;
+pub(crate) use chronology::{Chronology, RowTime};
 pub(crate) use rows::{Rows, limit_row};
 pub(crate) use table::{Table, TableError, TableReader};
-pub(crate) use transaction_id::{TransactionIds, parse_snapshot};
+pub(crate) use transaction_id::{TransactionIds, parse_snapshot, widen};
 
 /// The statements that open a transaction to read in: one snapshot for all of it, that of another session if its name
 /// (`pg_export_snapshot`, CREATE_REPLICATION_SLOT) is given, and values printed as the stream's are, whatever the role

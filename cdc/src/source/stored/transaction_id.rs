@@ -78,6 +78,11 @@ impl TransactionIds {
     }
 }
 
+/// The latest transaction up to `next` that has this 32-bit id, or 0 if there is none.
+pub(crate) fn widen(id: u32, next: u64) -> u64 {
+    next.saturating_sub((next as u32).wrapping_sub(id).into())
+}
+
 fn is_normal() -> String {
     format!("xmin::text::int8 >= {FIRST_NORMAL}")
 }
@@ -94,9 +99,7 @@ pub(super) fn full(next: u64, xmin: u32) -> u64 {
     if xmin < FIRST_NORMAL {
         return 0;
     }
-    let distance = u64::from((next as u32).wrapping_sub(xmin).wrapping_sub(1)) + 1;
-    // Where the upper bits were lost (pg_resetwal) nothing is known but that it is old.
-    next.saturating_sub(distance)
+    widen(xmin, next.saturating_sub(1))
 }
 
 /// `xmin` and `xmax` of a snapshot's text, `xmin:xmax:list` (PostgreSQL documentation, 9.26.8).
