@@ -76,7 +76,7 @@ pub mod internal {
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, schedule_table, tolerate_migrations};
     pub use crate::connector::renaming::{former_connector, introduce, mark_slot_as_named};
     pub use crate::postgres::log_url_warnings;
-    pub use crate::progress::gap::Gap;
+    pub use crate::progress::gap::{Gap, GapCause};
     pub use crate::schedule::inspect_schedule;
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness};
@@ -117,7 +117,7 @@ pub mod internal {
 
     /// Filling a gap from the outbox table.
     pub mod recovery {
-        pub use crate::connector::recovery::{Plan, RecoveryError, plan, recover};
+        pub use crate::connector::recovery::{Doubt, Plan, RecoveryError, plan, recover};
     }
 
     /// Delivery of topics into a PostgreSQL table.

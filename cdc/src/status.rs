@@ -10,10 +10,7 @@ use tokio::sync::watch;
 
 use crate::postgres::Lsn;
 use crate::progress::Reached;
-use crate::progress::anchor::SharedAnchor;
-use crate::progress::gap::SharedGap;
-use crate::progress::keys::KeyedTables;
-use crate::progress::mark::SharedMark;
+use crate::progress::headers::ProgressHeaders;
 
 pub(crate) mod contexts;
 mod flow;
@@ -133,10 +130,7 @@ struct Shared {
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
-    keys: Mutex<KeyedTables>,
-    mark: SharedMark,
-    gap: SharedGap,
-    anchor: SharedAnchor,
+    progress: ProgressHeaders,
     source: flow::SourcePosition,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
@@ -233,20 +227,8 @@ impl Status {
         &self.shared.stream
     }
 
-    pub(crate) fn mark(&self) -> &SharedMark {
-        &self.shared.mark
-    }
-
-    pub(crate) fn anchor(&self) -> &SharedAnchor {
-        &self.shared.anchor
-    }
-
-    pub(crate) fn gap(&self) -> &SharedGap {
-        &self.shared.gap
-    }
-
-    pub(crate) fn keys(&self) -> &Mutex<KeyedTables> {
-        &self.shared.keys
+    pub(crate) fn progress(&self) -> &ProgressHeaders {
+        &self.shared.progress
     }
 
     pub(crate) fn source(&self) -> &flow::SourcePosition {
@@ -373,7 +355,7 @@ pub fn prune_error(status: &Status) -> Option<String> {
 
 /// An outbox table whose rows were published without a key, because it lacks the default key column.
 pub fn keyless_table(status: &Status) -> Option<String> {
-    status.keys().lock().keyless.clone()
+    status.progress().keys().lock().keyless.clone()
 }
 
 /// Sets the result of [`prune_error`].

@@ -153,7 +153,7 @@ async fn restored_progress(config: &ConnectorConfig, system_id: &str) -> Result<
     if config.kafka.recovers
         && let Some(progress) = &progress
     {
-        config.status.anchor().mark_restored();
+        config.status.progress().restored();
         let committed = async { publisher.commit(progress).await?.await }.await;
         committed.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     }

@@ -470,12 +470,10 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             let published = start::start_position(&self.config, server, name, progress, other_system)?;
             let has_diverged = self.diverged.as_ref() == Some(&published);
             if let Some(cause) = start::accepted_gap(&self.config, server, name, progress, other_system) {
-                self.config.status.gap().accept_since(cause, self.config.status.anchor().published_until_ms());
-                self.config.status.anchor().set(None);
+                self.config.status.progress().skipped(cause);
             } else if has_diverged {
                 let cause = format!("the server lacks rows that were published before {}", published.end_lsn);
-                self.config.status.gap().accept(cause);
-                self.config.status.anchor().set(None);
+                self.config.status.progress().diverged(cause);
             }
             if has_diverged { Progress::up_to(server, server.slot.confirmed) } else { published }
         };

@@ -79,7 +79,7 @@ pub(crate) fn set_mark(
     stored: Option<&Progress>,
     published: &Progress,
 ) {
-    let shared = config.status.mark();
+    let shared = config.status.progress().mark();
     if config.on_error == OnError::Skip || config.delivery == Delivery::AtLeastOnce || config.capture.is_enabled() {
         return shared.set(None);
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Progress;
 
-const HEADER: &str = "anchor";
+pub(super) const HEADER: &str = "anchor";
 /// A promotion may lose the commits of about this time.
 const EARLIER_MS: i64 = 60_000;
 /// An idle connector stores a new horizon this often.
@@ -19,6 +19,9 @@ const REFRESH_MS: i64 = 300_000;
 const SAMPLES_MAX: usize = 16;
 const WITNESSES_MAX: usize = 8;
 const ID_BYTES_MAX: usize = 255;
+
+/// The witnesses by table.
+pub(crate) type Witnesses = BTreeMap<String, Witness>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Anchor {
@@ -42,7 +45,7 @@ pub(crate) struct Anchor {
 pub(crate) struct Point {
     pub(crate) horizon: Horizon,
     /// The last published row of each table.
-    pub(crate) witnesses: BTreeMap<String, Witness>,
+    pub(crate) witnesses: Witnesses,
 }
 
 /// Every transaction that had written by `time_ms` precedes `xid`, and had ended by `lsn`.
@@ -106,18 +109,18 @@ struct State {
 }
 
 impl SharedAnchor {
-    pub(crate) fn set(&self, anchor: Option<Anchor>) {
+    pub(super) fn set(&self, anchor: Option<Anchor>) {
         let mut state = self.0.lock();
         (state.anchor, state.next_earlier, state.searched) = (anchor.unwrap_or_default(), None, 0);
     }
 
     /// A time after which no published row was written.
-    pub(crate) fn published_until_ms(&self) -> Option<i64> {
+    pub(super) fn published_until_ms(&self) -> Option<i64> {
         let Point { horizon, witnesses } = &self.0.lock().anchor.current;
         witnesses.values().map(|it| it.time_ms + 1).chain([horizon.time_ms]).max().filter(|time_ms| *time_ms > 0)
     }
 
-    pub(crate) fn mark_restored(&self) {
+    pub(super) fn mark_restored(&self) {
         self.0.lock().anchor.is_restored = true;
     }
 
@@ -169,7 +172,7 @@ impl SharedAnchor {
         witnesses.insert(table.to_owned(), Witness { id: id.to_owned(), xid, time_ms });
     }
 
-    pub(crate) fn set_recoveries(&self, count: u32) {
+    pub(super) fn set_recoveries(&self, count: u32) {
         self.0.lock().anchor.recoveries = count;
     }
 
@@ -185,7 +188,7 @@ impl SharedAnchor {
     }
 
     /// The header for the record of `progress`.
-    pub(crate) fn header(&self, progress: &Progress) -> Option<Header> {
+    pub(super) fn header(&self, progress: &Progress) -> Option<Header> {
         let mut state = self.0.lock();
         if let Some(sample) = state.reached(progress) {
             state.ended.retain(|later| later.lsn > sample.lsn);

@@ -11,8 +11,11 @@ use parking_lot::Mutex;
 use pillion_client::Header;
 use serde::{Deserialize, Serialize};
 
-const HEADER: &str = "accepted-gap";
+pub(super) const HEADER: &str = "accepted-gap";
 const CAUSES_MAX: usize = 4;
+/// These words are part of the stored format, because they distinguish the kinds of cause.
+const RECOVERY_PREFIX: &str = "a recovery ran";
+const JOIN_SUFFIX: &str = ", and any rows that were written while it was outside are not published";
 
 /// The gaps that were accepted since the last dismissal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,13 +25,57 @@ pub struct Gap {
     /// The time of the first, in milliseconds since 1970.
     pub time_ms: i64,
     /// The causes of the first and of the latest ones.
-    pub causes: Vec<String>,
+    pub causes: Vec<GapCause>,
     /// The periods whose rows were skipped, as far as they are known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped_ms: Vec<Range<i64>>,
 }
 
+/// The cause of a gap. It is stored as the text that users see.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum GapCause {
+    /// A recovery had doubts or risks.
+    Recovery(String),
+    /// A table had rows when it joined the publication.
+    Join(String),
+    /// The connector has moved past rows that it may not have published.
+    Skip(String),
+}
+
+impl From<String> for GapCause {
+    fn from(text: String) -> Self {
+        if let Some(detail) = text.strip_prefix(RECOVERY_PREFIX) {
+            Self::Recovery(detail.trim_start().to_owned())
+        } else if let Some(detail) = text.strip_suffix(JOIN_SUFFIX) {
+            Self::Join(detail.to_owned())
+        } else {
+            Self::Skip(text)
+        }
+    }
+}
+
+impl From<GapCause> for String {
+    fn from(cause: GapCause) -> Self {
+        match cause {
+            GapCause::Recovery(detail) => format!("{RECOVERY_PREFIX} {detail}"),
+            GapCause::Join(detail) => detail + JOIN_SUFFIX,
+            GapCause::Skip(text) => text,
+        }
+    }
+}
+
 impl Gap {
+    /// The texts of its causes.
+    pub fn descriptions(&self) -> Vec<String> {
+        self.causes.iter().cloned().map(String::from).collect()
+    }
+
+    /// Whether the connector may have moved past unpublished rows.
+    pub(crate) fn has_skipped_rows(&self) -> bool {
+        !self.skipped_ms.is_empty() || self.causes.iter().any(|cause| !matches!(cause, GapCause::Recovery(_)))
+    }
+
     /// The gap of a progress record.
     pub(crate) fn of(headers: &[Header]) -> Option<Gap> {
         let shared = SharedGap::default();
@@ -56,11 +103,11 @@ impl SharedGap {
 
     /// Adds a gap, unless it is the last one again because its session ended before a commit.
     pub(crate) fn accept(&self, cause: String) {
-        self.accept_since(cause, None);
+        self.accept_since(GapCause::Skip(cause), None);
     }
 
     /// As [`accept`](Self::accept), for a gap that skips the rows written from `since_ms` until now.
-    pub(crate) fn accept_since(&self, cause: String, since_ms: Option<i64>) {
+    pub(crate) fn accept_since(&self, cause: GapCause, since_ms: Option<i64>) {
         let time_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
         let mut state = self.0.lock();
         let gap =
@@ -113,7 +160,7 @@ impl SharedGap {
     }
 
     /// Takes the gap of a progress record.
-    pub(crate) fn resume(&self, headers: &[Header]) {
+    pub(super) fn resume(&self, headers: &[Header]) {
         let value = headers.iter().find(|header| &*header.key == HEADER).and_then(|header| header.value.as_deref());
         let read = value.map(serde_json::from_slice).transpose();
         let is_unreadable = read.is_err();
@@ -124,7 +171,7 @@ impl SharedGap {
     }
 
     /// The header for the next progress record.
-    pub(crate) fn header(&self) -> Option<Header> {
+    pub(super) fn header(&self) -> Option<Header> {
         let mut state = self.0.lock();
         state.needs_commit = false;
         Some(Header { key: HEADER.into(), value: Some(serde_json::to_vec(state.gap.as_ref()?).ok()?.into()) })
@@ -144,8 +191,21 @@ mod tests {
         assert_eq!(second.get(), first.get());
         (1..9).for_each(|cause| second.accept(cause.to_string()));
         assert_eq!(second.dismiss(&first.get().unwrap().id), None);
-        assert_eq!(second.dismiss(&second.get().unwrap().id).unwrap().causes, ["0", "6", "7", "8"]);
+        assert_eq!(second.dismiss(&second.get().unwrap().id).unwrap().descriptions(), ["0", "6", "7", "8"]);
         assert!(second.needs_commit() && second.header().is_none() && !second.needs_commit());
+    }
+
+    #[test]
+    fn the_causes_of_earlier_releases_keep_their_meaning_and_text() {
+        let joined = "t joined, and any rows that were written while it was outside are not published";
+        for (text, cause) in [
+            ("a recovery ran because of this", GapCause::Recovery("because of this".to_owned())),
+            (joined, GapCause::Join("t joined".to_owned())),
+            ("events were skipped", GapCause::Skip("events were skipped".to_owned())),
+        ] {
+            assert_eq!(serde_json::from_value::<GapCause>(text.into()).unwrap(), cause);
+            assert_eq!(serde_json::to_value(cause).unwrap(), text);
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use pillion_client::Header;
 
-const HEADER: &str = "keyed-v1";
+pub(super) const HEADER: &str = "keyed-v1";
 /// Every progress record has their names.
 const TABLES_MAX: usize = 32;
 
@@ -26,12 +26,12 @@ impl KeyedTables {
         self.keyed.contains(table)
     }
 
-    pub(crate) fn resume(&mut self, headers: &[Header]) {
+    pub(super) fn resume(&mut self, headers: &[Header]) {
         let value = headers.iter().find(|header| &*header.key == HEADER).and_then(|header| header.value.as_deref());
         self.keyed = value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
     }
 
-    pub(crate) fn header(&self) -> Header {
+    pub(super) fn header(&self) -> Header {
         Header { key: HEADER.into(), value: serde_json::to_vec(&self.keyed).ok().map(Into::into) }
     }
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use pillion_client::Header;
 use serde::{Deserialize, Serialize};
 
-const HEADER: &str = "published-since";
+pub(super) const HEADER: &str = "published-since";
 
 /// A row's commit LSN and ordinal.
 pub(crate) type LetterPosition = (u64, u64);
@@ -80,7 +80,7 @@ impl SharedMark {
     }
 
     /// The header for the next progress record.
-    pub(crate) fn header(&self) -> Option<Header> {
+    pub(super) fn header(&self) -> Option<Header> {
         Some(Header { key: HEADER.into(), value: Some(serde_json::to_vec(&self.get()?).ok()?.into()) })
     }
 
@@ -110,7 +110,7 @@ impl SharedMark {
     }
 
     /// Continues at transaction `since` on a server where the earlier transaction ids and positions mean nothing.
-    pub(crate) fn rebase(&self, since: i64) {
+    pub(super) fn rebase(&self, since: i64) {
         if let Some(mark) = &mut *self.0.lock() {
             *mark = Mark {
                 since,

@@ -11,6 +11,7 @@ pub(crate) mod anchor;
 pub(crate) mod claim;
 pub(crate) mod delta;
 pub(crate) mod gap;
+pub(crate) mod headers;
 pub(crate) mod keys;
 pub(crate) mod mark;
 mod overlap;

@@ -48,8 +48,11 @@ pub(super) fn check(
         captures_tables: config.capture.is_enabled(),
     };
     let errors = [&mut facts.failure, &mut facts.seen.last_error, &mut facts.prune_error].into_iter().flatten();
-    for error in errors.chain(facts.gap.iter_mut().flat_map(|gap| &mut gap.causes)) {
+    for error in errors {
         *error = watched.shown_error(error);
+    }
+    for cause in facts.gap.iter_mut().flat_map(|gap| &mut gap.causes) {
+        *cause = watched.shown_error(&String::from(cause.clone())).into();
     }
     let subject = Subject::named("connector", name);
     let mut problems = problems(&subject, &facts, now_ms);
@@ -91,8 +94,8 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
         let detail = format!("{count} since the process started, last in {last_reason}");
         problems.push(codes::CONTEXT_UNREADABLE.of(subject, detail));
     }
-    if let Some(Gap { id, time_ms, causes, .. }) = &facts.gap {
-        let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), causes.join("; later, "));
+    if let Some(gap @ Gap { id, time_ms, .. }) = &facts.gap {
+        let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), gap.descriptions().join("; later, "));
         let mut gap = codes::GAP_ACCEPTED.of(subject, detail);
         if facts.captures_tables {
             gap = gap.with_fix("Remove any flag, and run `pillion cdc audit --repair`.");

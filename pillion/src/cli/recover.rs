@@ -129,7 +129,7 @@ impl Arguments {
     ) -> Result<Value> {
         let mut out: Box<dyn Write> = if self.json { Box::new(io::stderr()) } else { Box::new(io::stdout()) };
         let mut plan = recovery::plan(config).await?;
-        if let Some(Plan { cause, missing_rows, doubts, risks }) = &plan {
+        if let Some(found @ Plan { cause, missing_rows, doubts, .. }) = &plan {
             writeln!(out, "connector {name}: {}", escaped(cause))?;
             if config.capture.is_enabled() {
                 writeln!(out, "Plan: resume from the slot, and resynchronize the tables.")?;
@@ -140,7 +140,7 @@ impl Arguments {
                     counted(*missing_rows, "row")
                 )?;
             }
-            doubts.iter().chain(risks).try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
+            found.cautions().iter().try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
             if !self.dry_run {
                 self.confirm()?;
                 if let Some(broker) = stand_in {

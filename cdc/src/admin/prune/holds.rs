@@ -116,7 +116,7 @@ impl<'a> Holds<'a> {
         self.require(&format!("tableoid = any({}::oid[])", literal(&self.leaves())));
         let has_joined = self.add_joined_rows(mark).await?;
         if has_joined {
-            self.config.status.mark().note_joined();
+            self.config.status.progress().mark().note_joined();
         } else if mark.covers_all {
             return Ok(());
         }
@@ -144,7 +144,7 @@ impl<'a> Holds<'a> {
             let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
             self.add(&format!("xmin::text::int8 <> all({ids}::int8[])"), reason).await?;
         } else if !has_earlier {
-            self.config.status.mark().update(mark.since, |mark| mark.covers_all = true);
+            self.config.status.progress().mark().update(mark.since, |mark| mark.covers_all = true);
         }
         Ok(())
     }
@@ -179,7 +179,7 @@ impl<'a> Holds<'a> {
             // Any of the present rows may be an earlier one.
             _ => EarlierRows { count: i64::MAX, updates, ..self.count_rows("true").await? },
         };
-        self.config.status.mark().update(mark.since, |mark| mark.earlier = Some(first));
+        self.config.status.progress().mark().update(mark.since, |mark| mark.earlier = Some(first));
         let is_later = if found.count < first.count { written_after(first.until_ms) } else { "true".to_owned() };
         Ok(format!("not {precedes} and {is_later}"))
     }
@@ -290,7 +290,7 @@ impl<'a> Holds<'a> {
     async fn checked_mark(&self, client: &Client) -> Result<Option<Mark>, HoldError> {
         let status = &self.config.status;
         // Otherwise a new slot, or a standby with other settings, may have passed the rows.
-        let Some(mark) = status.mark().get().filter(|_| status.attempt_state() == State::Streaming) else {
+        let Some(mark) = status.progress().mark().get().filter(|_| status.attempt_state() == State::Streaming) else {
             return Ok(None);
         };
         let Some(sent) = mark.letters.filter(|sent| sent.count > 0) else { return Ok(Some(mark)) };
@@ -300,8 +300,8 @@ impl<'a> Holds<'a> {
             0 => Ok(Some(mark)),
             _ if !is_committed => Ok(None),
             lost => {
-                status.mark().restart(self.control.next_transaction().await?, lost);
-                Ok(status.mark().get())
+                status.progress().mark().restart(self.control.next_transaction().await?, lost);
+                Ok(status.progress().mark().get())
             }
         }
     }

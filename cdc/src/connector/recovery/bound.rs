@@ -1,9 +1,7 @@
 //! Decides which rows may be unpublished, and what the absence of a row's event means. Pure.
 
-use std::collections::BTreeMap;
-
 use crate::postgres::{Lsn, ServerIdentity};
-use crate::progress::anchor::{Anchor, Horizon, Point, Witness};
+use crate::progress::anchor::{Anchor, Horizon, Point, Witness, Witnesses};
 
 /// The allowance for clocks that differ, and for a transaction's time before its first write.
 pub(super) const CLOCK_MARGIN_MS: i64 = 300_000;
@@ -12,9 +10,6 @@ const INSERT_MS: i64 = 2000;
 /// A commit gets its time a moment before its position, so the last streamed commit need not have the latest time.
 pub(super) const COMMIT_MS: i64 = 2000;
 pub(super) const DAY_MS: i64 = 86_400_000;
-
-/// By table.
-pub(super) type Witnesses = BTreeMap<String, Witness>;
 
 /// The lower bound of the gap. Times are in milliseconds since 1970, and 0 if nothing is known to be published.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict, Witnesses};
+use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict};
 use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
 use super::outbox::Outbox;
 use super::tails::{self, Retention, header};
-use super::{Attempt, Plan, has_skipped_rows};
+use super::{Attempt, Plan};
 use crate::config::OnError;
 use crate::connector::stream::may_be_refused;
 use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
-use crate::progress::anchor::Witness;
+use crate::progress::anchor::{Witness, Witnesses};
 use crate::progress::gap::Gap;
 use crate::readback::{Entry, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
@@ -144,7 +144,7 @@ impl Comparison {
         let may_have_skipped = config.on_error == OnError::Skip
             || !diagnosis.doubts.is_empty()
             || diagnosis.has_changed_publication
-            || gap.as_ref().is_some_and(has_skipped_rows);
+            || gap.as_ref().is_some_and(Gap::has_skipped_rows);
         let mut judge = Judge { bound, has_exact_times, has_exact_order, may_have_skipped, ..Judge::default() };
         let mut rows = by_key.finish()?;
         while let Some(row) = rows.next()? {

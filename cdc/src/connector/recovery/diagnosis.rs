@@ -1,19 +1,17 @@
 //! Finds out whether there is a gap, where it begins, and what speaks against filling it unasked. It changes nothing.
 
-use super::Attempt;
-use super::bound::{
-    Bound, CLOCK_MARGIN_MS, Witnesses, keeps_transactions, may_be_pruned_unseen, shared_history, was_pruned,
-};
+use super::bound::{Bound, CLOCK_MARGIN_MS, keeps_transactions, may_be_pruned_unseen, shared_history, was_pruned};
 use super::comparison::UNIQUE_ID_BYTES;
 use super::error::{RecoveryError, Result};
 use super::outbox::Outbox;
 use super::slot::Cause;
+use super::{Attempt, Doubt};
 use crate::catalog::Catalog;
 use crate::connector::start;
 use crate::postgres::quoting::array;
 use crate::postgres::{ServerIdentity, server};
 use crate::preflight;
-use crate::progress::anchor::{Anchor, Point};
+use crate::progress::anchor::{Anchor, Point, Witnesses};
 use crate::progress::claim;
 use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
@@ -30,8 +28,7 @@ pub(super) struct Diagnosis {
     pub(super) stored: Option<Stored>,
     pub(super) anchor: Option<Anchor>,
     pub(super) cause: String,
-    /// Their texts do not change from one attempt to the next, because a person accepts them by text.
-    pub(super) doubts: Vec<String>,
+    pub(super) doubts: Vec<Doubt>,
     pub(super) bound: Bound,
     /// Whether the database may lack rows that were published.
     pub(super) has_lost_commits: bool,
@@ -66,8 +63,7 @@ impl Diagnosis {
         if let Some(anchor) = diagnosis.anchor.as_ref().filter(|it| !it.is_restored && !it.address.is_empty())
             && (was_read || claim::load(control, &config.slot).await? > anchor.current.horizon.time_ms)
         {
-            let doubt = "the slot was recreated, or this broker is a stale copy of one that has read from it";
-            diagnosis.doubts.push(doubt.to_owned());
+            diagnosis.doubts.push(Doubt::StaleBroker);
         }
         if let Some(Stored { progress, .. }) = &diagnosis.stored {
             let is_rewound = progress.commit_lsn >= shared_history(&diagnosis.server, progress.timeline);
@@ -112,12 +108,12 @@ impl Diagnosis {
 
     async fn find_bound(&mut self, attempt @ Attempt { config, .. }: &Attempt<'_>, outbox: &Outbox<'_>) -> Result<()> {
         let Some(stored @ Stored { progress, .. }) = &self.stored else {
-            self.doubts.push("this cluster has no progress of the connector, so every row that its topics lack counts as unpublished (for a first start, run `pillion outbox init --apply`; after a lost volume, prefer `pillion restore`)".to_owned());
+            self.doubts.push(Doubt::NoProgress);
             self.bound.published_ms = outbox.now_ms;
             return Ok(());
         };
         let Some(anchor) = &self.anchor else {
-            self.doubts.push("the progress does not say which rows of the table were published".to_owned());
+            self.doubts.push(Doubt::NoAnchor);
             let is_complete = if attempt.is_polled() { !progress.is_partial() } else { !progress.is_read_from_table() };
             let last_ms = if is_complete { stored.commit_time_ms() } else { None };
             let time_ms = last_ms.map_or(0, |time_ms| time_ms - CLOCK_MARGIN_MS);
@@ -131,10 +127,7 @@ impl Diagnosis {
                 !found.contains_key(*table) && (found.is_empty() || outbox.table_of(table).is_some())
             });
             let (table, witness) = lacking.find(|(_, it)| !was_pruned(it, anchor, retention_ms, outbox.now_ms))?;
-            Some(format!(
-                "{table} lacks published event {}, so rows are being deleted, or this is a clone or a restored database",
-                witness.id
-            ))
+            Some(Doubt::MissingWitness(table.clone(), witness.id.clone()))
         };
         let (mut point, mut found) = (&anchor.current, outbox.find(&anchor.current.witnesses).await?);
         let mut doubt = missing(point, &found);
@@ -147,7 +140,7 @@ impl Diagnosis {
             (point, found) = (&anchor.earlier, outbox.find(&anchor.earlier.witnesses).await?);
             doubt = missing(point, &found);
         } else if self.has_lost_commits {
-            doubt = Some("the database has gone further back in time than a failover explains".to_owned());
+            doubt = Some(Doubt::Rewound);
         }
         let horizon = &point.horizon;
         let excludes_rewrite = outbox.has_times() || outbox.has_rows_before(horizon.xid).await?;
@@ -164,17 +157,16 @@ impl Diagnosis {
             horizon.system == self.server.system_id && outbox.has_publication_changed_since(horizon.xid).await?;
         self.doubts.extend(doubt);
         if may_be_pruned_unseen(anchor, retention_ms, outbox.now_ms) {
-            self.doubts.push("the backup is older than outbox.retention.ms, so later rows may be pruned".to_owned());
+            self.doubts.push(Doubt::OldBackup);
         }
         if !has_ids && !outbox.has_times() {
-            self.doubts.push("the rows may have new transaction ids and have no created_at of type timestamptz, so every row that the topics lack counts as unpublished".to_owned());
+            self.doubts.push(Doubt::NoTimes);
         }
         if !has_ids && outbox.has_times() && !outbox.has_default_times() {
-            self.doubts
-                .push("the application sets created_at, so a backdated row in the gap would be missed".to_owned());
+            self.doubts.push(Doubt::ServiceTimes);
         }
         if anchor.current.witnesses.is_empty() && progress.last_event_id.is_some() {
-            self.doubts.push("no published row is known that would show whether the table is complete".to_owned());
+            self.doubts.push(Doubt::NoWitness);
         }
         self.doubts.extend(doubts_of(anchor, &config.postgres.location()));
         Ok(())
@@ -198,18 +190,18 @@ async fn without_savepoints(outbox: &Outbox<'_>, point: &Point, found: &Witnesse
     Ok(streamed)
 }
 
-fn doubts_of(anchor: &Anchor, address: &str) -> Vec<String> {
+fn doubts_of(anchor: &Anchor, address: &str) -> Vec<Doubt> {
     let mut doubts = Vec::new();
     if anchor.address.is_empty() {
-        doubts.push("a person began this recovery".to_owned());
+        doubts.push(Doubt::BegunByPerson);
     } else if anchor.address != address {
-        doubts.push(format!("the database was at {} and is now at {address}, so it may be a clone", anchor.address));
+        doubts.push(Doubt::Moved(anchor.address.clone(), address.to_owned()));
     }
     if anchor.has_messages {
-        doubts.push("the service emits logical messages, and those in the gap are in no table".to_owned());
+        doubts.push(Doubt::Messages);
     }
     if anchor.recoveries >= RECOVERIES_MAX {
-        doubts.push("something keeps removing the slot before the connector can stream".to_owned());
+        doubts.push(Doubt::RepeatedLoss);
     }
     doubts
 }

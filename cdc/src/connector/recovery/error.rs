@@ -6,6 +6,7 @@ use pillion_client::{AdminError, ClientError};
 use pillion_trace_context::causes;
 use thiserror::Error;
 
+use super::Doubt;
 use crate::connector::error::ConnectorError;
 use crate::postgres::ControlError;
 use crate::postgres::walsender::WalsenderError;
@@ -20,12 +21,12 @@ pub(super) type Result<T> = std::result::Result<T, RecoveryError>;
 #[derive(Debug, Error)]
 pub enum RecoveryError {
     /// A person has to decide.
-    #[error("{cause}, and the gap is not filled automatically because {}. Run `pillion recover`, which shows its plan and asks", .doubts.join("; and "))]
+    #[error("{cause}, and the gap is not filled automatically because {}. Run `pillion recover`, which shows its plan and asks", Vec::from_iter(.doubts.iter().map(Doubt::to_string)).join("; and "))]
     Doubtful {
         /// [`Plan::cause`](super::Plan::cause).
         cause: String,
         /// [`Plan::doubts`](super::Plan::doubts).
-        doubts: Vec<String>,
+        doubts: Vec<Doubt>,
     },
     /// A setting or a permission has to change.
     #[error("the gap cannot be filled: {0}")]

@@ -16,6 +16,7 @@
 mod bound;
 mod comparison;
 mod diagnosis;
+mod doubt;
 mod error;
 mod outbox;
 mod slot;
@@ -35,19 +36,18 @@ use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::{Control, Lsn};
 use crate::progress::anchor::{Anchor, Point, Sample};
 use crate::progress::gap::Gap;
+use crate::progress::headers::Recovering;
 use crate::progress::{Progress, SourceName, claim};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::try_lock;
 use comparison::Comparison;
 use diagnosis::Diagnosis;
+pub use doubt::Doubt;
 pub use error::RecoveryError;
 use error::Result;
 use outbox::Outbox;
 use slot::NewSlot;
-
-/// The start of the cause that a recovery records in a [`Gap`]. Any other cause may have skipped rows.
-const RECOVERED: &str = "a recovery ran";
 
 /// The work of a recovery, or its result.
 #[derive(Debug, Clone, Serialize)]
@@ -58,9 +58,16 @@ pub struct Plan {
     /// The rows to publish.
     pub missing_rows: u64,
     /// The reasons for which `on.gap=recover` leaves the decision to a person.
-    pub doubts: Vec<String>,
+    pub doubts: Vec<Doubt>,
     /// The events that may be lost, repeated or reordered.
     pub risks: Vec<String>,
+}
+
+impl Plan {
+    /// The texts of its doubts and risks.
+    pub fn cautions(&self) -> Vec<String> {
+        self.doubts.iter().map(Doubt::to_string).chain(self.risks.iter().cloned()).collect()
+    }
 }
 
 /// The connections of one attempt.
@@ -87,17 +94,13 @@ pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
 }
 
 /// Fills the gap, unless it has doubts beyond the `accepted` ones. `None` if there is no gap.
-pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [String]) -> BoxFuture<'a, Result<Option<Plan>>> {
+pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
     Box::pin(async {
         let attempt = Attempt::connect(config).await?;
         let outcome = attempt.lock_and_run(accepted).await;
         attempt.client.shutdown().await;
         outcome
     })
-}
-
-fn has_skipped_rows(gap: &Gap) -> bool {
-    !gap.skipped_ms.is_empty() || gap.causes.iter().any(|cause| !cause.starts_with(RECOVERED))
 }
 
 impl<'a> Attempt<'a> {
@@ -119,16 +122,16 @@ impl<'a> Attempt<'a> {
     async fn refuse_skipped_rows(&self) -> Result<()> {
         let name = identity::source_name(&self.control, self.config).await?.map_err(RecoveryError::Interrupted)?;
         match self.cluster.read_stored(&self.client, &name).await?.and_then(|it| Gap::of(&it.headers)) {
-            Some(gap) if has_skipped_rows(&gap) => Err(RecoveryError::Refused(format!(
+            Some(gap) if gap.has_skipped_rows() => Err(RecoveryError::Refused(format!(
                 "the connector has already passed a gap ({}). Publish its rows late with `pillion outbox audit --repair`, and then run `pillion dismiss {}`",
-                gap.causes.join("; "),
+                gap.descriptions().join("; "),
                 gap.id
             ))),
             _ => Ok(()),
         }
     }
 
-    async fn lock_and_run(&self, accepted: &[String]) -> Result<Option<Plan>> {
+    async fn lock_and_run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
         if self.config.capture.is_enabled() {
             return Box::pin(tables::recover(self)).await;
         }
@@ -142,7 +145,7 @@ impl<'a> Attempt<'a> {
         run.await
     }
 
-    async fn run(&self, accepted: &[String]) -> Result<Option<Plan>> {
+    async fn run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
         let (config, status) = (self.config, &self.config.status);
         let Some(diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
         if diagnosis.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
@@ -150,7 +153,7 @@ impl<'a> Attempt<'a> {
         }
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");
-        status.anchor().begin_session(config.postgres.location());
+        status.progress().anchor().begin_session(config.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
         let mut stored = diagnosis.stored.as_ref().map(|it| &it.progress);
         match stored.filter(|it| it.system_id != name.system_id) {
@@ -167,7 +170,7 @@ impl<'a> Attempt<'a> {
             let window = polling::recovery::NewWindow::open(config, &diagnosis.server, stored).await?;
             let comparison = self.fill(publisher, &diagnosis, &window.snapshot, window.sample).await?;
             let publisher = self.fence(&name).await?;
-            status.anchor().set(None);
+            status.progress().recovered_by_polling();
             commit(publisher, &window.progress).await?;
             comparison
         } else {
@@ -194,24 +197,17 @@ impl<'a> Attempt<'a> {
             return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
         }
         let comparison = Comparison::of(self, &outbox, diagnosis).await?;
-        let Plan { cause, doubts, risks, missing_rows } = &comparison.plan;
-        if !doubts.is_empty() || !risks.is_empty() {
-            status
-                .gap()
-                .accept(format!("{RECOVERED} because {cause}, and {}", [&doubts[..], risks].concat().join("; ")));
-        }
-        // Pruning must not take a row that was held back for a published one.
-        let since = sample.next_xid.cast_signed();
-        if comparison.has_held_rows || !doubts.is_empty() {
-            status.mark().restart(since, 0);
-        }
-        if diagnosis.bound.xid.is_none()
-            || diagnosis.has_lost_commits
-            || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id)
-        {
-            status.mark().rebase(since);
-        }
-        status.anchor().set(Some(diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.bound.as_anchor())));
+        let Plan { cause, doubts, missing_rows, .. } = &comparison.plan;
+        let cautions = comparison.plan.cautions();
+        status.progress().recovering(Recovering {
+            anchor: diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.bound.as_anchor()),
+            report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),
+            next_xid: sample.next_xid.cast_signed(),
+            may_skip_rows: comparison.has_held_rows || !doubts.is_empty(),
+            has_new_history: diagnosis.bound.xid.is_none()
+                || diagnosis.has_lost_commits
+                || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id),
+        });
         commit(publisher, &Progress::recovering(&diagnosis.server)).await?;
         if !self.is_polled() {
             slot::remove(self).await?;
@@ -246,26 +242,21 @@ impl<'a> Attempt<'a> {
         slot.keep(self).await?;
         let end = Progress::up_to(&diagnosis.server, Lsn::new(slot.sample.lsn));
         let progress = Progress { commit_lsn: Lsn::new(slot.sample.lsn - 1), ordinal: 1, ..end };
-        let Anchor { current, has_messages, recoveries, .. } = diagnosis.anchor.unwrap_or_default();
+        let former = diagnosis.anchor.unwrap_or_default();
         // If the service deletes its rows, the missing witnesses must show that at the next gap too.
         let has_no_rows = diagnosis.witnesses.is_empty() && comparison.last_rows.is_empty();
         let witnesses =
-            if has_no_rows && !diagnosis.doubts.is_empty() { current.witnesses } else { diagnosis.witnesses };
+            if has_no_rows && !diagnosis.doubts.is_empty() { former.current.witnesses } else { diagnosis.witnesses };
         let earlier = Point { horizon: slot.sample.horizon(&progress), witnesses };
-        let (address, since_ms) = (config.postgres.location(), diagnosis.bound.since_ms);
-        let anchor = config.status.anchor();
-        anchor.set(Some(Anchor {
-            address,
-            since_ms,
+        let anchor = Anchor {
+            address: config.postgres.location(),
+            since_ms: diagnosis.bound.since_ms,
             current: earlier.clone(),
             earlier,
-            has_messages,
-            ..Anchor::default()
-        }));
-        for (table, last) in &comparison.last_rows {
-            anchor.add_row(table, last.id.as_bytes(), last.xid, last.time_ms);
-        }
-        anchor.set_recoveries(recoveries + 1);
+            is_restored: false,
+            ..former
+        };
+        config.status.progress().recovered(anchor, &comparison.last_rows);
         commit(publisher, &progress).await?;
         claim::store(&self.control, &config.slot, slot.sample.time_ms).await;
         Ok(())

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::Attempt;
-use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS, Witnesses};
+use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS};
 use super::error::{RecoveryError, Result};
 use crate::catalog::PUBLICATION_CHANGE;
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
-use crate::progress::anchor::Witness;
+use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{self, Chronology, Rows, Table, TableReader, TransactionIds, limit_row, widen};
 
 const FETCH_ROWS: u32 = 4096;

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::{RecoveryError, Result};
 use super::slot::{self, Cause, NewSlot};
-use super::{Attempt, Plan};
+use super::{Attempt, Doubt, Plan};
 use crate::config::ConnectorConfig;
 use crate::connector::{run, start};
 use crate::postgres::server;
@@ -16,7 +16,6 @@ use crate::source::replication::{PostgresSource, slot_position};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
-const REPLACED: &str = "if this database is a clone or is unrelated, the resynchronization deletes the other database's rows from the topics. Renamed columns are not followed to another server, so the settings must name each excluded or masked column as it is called now";
 
 pub(super) async fn plan(attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>) -> Result<Option<Plan>> {
     let mut server = server::connect(control.url(), &config.slot).await?.0;
@@ -28,7 +27,7 @@ pub(super) async fn plan(attempt @ Attempt { config, control, cluster, client }:
     server.flush_lsn = server.flush_lsn.max(control.server_lsn().await?);
     let (cause, doubts) = match former {
         Some(was) if stored.is_none() => {
-            (Some(Cause::Replaced { was, is: server.system_id.clone() }), vec![REPLACED.to_owned()])
+            (Some(Cause::Replaced { was, is: server.system_id.clone() }), vec![Doubt::ReplacedTables])
         }
         _ => (Cause::of(attempt, &server, stored.as_ref(), has_slot(attempt).await?, &[]).await?, Vec::new()),
     };

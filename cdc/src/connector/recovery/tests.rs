@@ -4,7 +4,7 @@ use super::comparison::{Judge, Risk, Row};
 use super::tails::Retention;
 use super::*;
 use crate::postgres::{ServerIdentity, SlotPosition};
-use crate::progress::anchor::{Horizon, Witness};
+use crate::progress::anchor::{Horizon, Witness, Witnesses};
 
 const NOW: i64 = 400 * DAY_MS;
 const BOUND: Bound = Bound { xid: Some(9), time_ms: NOW, since_ms: DAY_MS, published_ms: NOW + 5000 };

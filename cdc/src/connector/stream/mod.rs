@@ -289,8 +289,9 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 status.set_pending(0);
             }
             let stores_headers = self.via.config.delivery == Delivery::ExactlyOnce && self.writer.client().is_some();
-            let is_anchor_due = stores_headers && self.is_verified() && status.anchor().is_due(self.committed());
-            if status.gap().needs_commit() || is_anchor_due {
+            let is_anchor_due =
+                stores_headers && self.is_verified() && status.progress().anchor().is_due(self.committed());
+            if status.progress().gap().needs_commit() || is_anchor_due {
                 self.writer.require_commit();
             }
         }

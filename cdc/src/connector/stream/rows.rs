@@ -143,7 +143,12 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             && !self.writer.sent().is_read_from_table()
             && let Some(id) = &position.id
         {
-            self.via.config.status.anchor().add_row(&position.table, id, self.reader.transaction_id(), time_ms);
+            self.via.config.status.progress().anchor().add_row(
+                &position.table,
+                id,
+                self.reader.transaction_id(),
+                time_ms,
+            );
         }
         match routed {
             Ok(event) if may_be_refused(&event) => {
@@ -185,7 +190,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if self.is_published(&position, || None)? {
             return Ok(());
         }
-        self.via.config.status.anchor().add_message();
+        self.via.config.status.progress().anchor().add_message();
         if let Some(slot) = self.reader.other_message_publisher().await? {
             return Err(Ended::Fatal(shared_prefix(&self.via.config.message_prefix, &slot)));
         }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use pillion_client::TransactionError;
+use pillion_client::{Header, TransactionError};
 
-/// The record's value, and the commit time in its header.
-type Record = (Bytes, Option<i64>);
+/// The record's value and headers.
+type Record = (Bytes, Arc<[Header]>);
 
 /// Clones share it, so that it outlives a publisher.
 #[derive(Clone, Default)]

@@ -287,7 +287,7 @@ impl Publisher for KafkaPublisher {
             && let Some(position) =
                 letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())
         {
-            self.status.mark().add_letter(position);
+            self.status.progress().mark().add_letter(position);
         }
         let (bytes, record) = (event.size(), record(event));
         let handle = match &mut self.producer {
@@ -309,10 +309,7 @@ impl Publisher for KafkaPublisher {
             KafkaProducer::Idempotent(_) => Ok(KafkaOutcome::Acknowledged),
             KafkaProducer::Transactional(transactions) => {
                 let mut headers = self.topics.progress_headers();
-                headers.extend(self.status.mark().header());
-                headers.extend(self.status.gap().header());
-                headers.push(self.status.keys().lock().header());
-                headers.extend(self.status.anchor().header(progress));
+                headers.extend(self.status.progress().headers(progress));
                 let (outcome, pending) = transactions.commit(progress, headers).await?;
                 Ok(KafkaOutcome::Transaction(outcome, pending))
             }

@@ -23,6 +23,7 @@ use super::errors::{of_produce, of_transaction};
 use super::last_commit::{LastCommit, PendingCommit};
 use super::progress_topic::{self, Stored};
 use super::topics::Topics;
+use crate::progress::headers::ProgressHeaders;
 use crate::progress::{self, Progress, SourceName, delta};
 use crate::publish::{Asked, PublishError};
 
@@ -73,12 +74,12 @@ impl Transactions {
         topics.ensure_progress(&topic).await?;
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
         let mut stored = progress_topic::find(client, source, &topic, true).await?;
-        if let Some((value, commit_time)) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
+        if let Some((value, committed)) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
             && topics.has_survivor(&topic).await?
         {
-            let mut headers = with_commit_time(topics.progress_headers(), commit_time);
-            headers.extend(cluster.config.status.mark().header());
-            headers.extend(cluster.config.status.gap().header());
+            let mut headers = with_commit_time(topics.progress_headers(), commit_time_of(&committed));
+            // The values in memory may already describe rows of the commit that has failed.
+            headers.extend(committed.iter().filter(|header| ProgressHeaders::owns(header)).cloned());
             let record = progress_record(topic.as_str().into(), &key, value, headers);
             commit_alone(&producer, vec![record]).await?;
             tracing::warn!(topic, "the progress record was deleted; restored it from memory");
@@ -89,13 +90,10 @@ impl Transactions {
         }
         let (progress, headers) = stored.map(|stored| (stored.progress, stored.headers)).unzip();
         let commit_time = headers.as_deref().and_then(commit_time_of);
-        cluster.last_commit.reset(&topic, progress.as_ref().map(|progress| (progress::encode(progress), commit_time)));
         let headers = headers.unwrap_or_default();
+        cluster.last_commit.reset(&topic, progress.as_ref().map(|it| (progress::encode(it), headers[..].into())));
         topics.resume(&headers);
-        cluster.config.status.mark().resume(&headers);
-        cluster.config.status.gap().resume(&headers);
-        cluster.config.status.keys().lock().resume(&headers);
-        cluster.config.status.anchor().set(progress::anchor::Anchor::of(&headers));
+        cluster.config.status.progress().resume(&headers);
         let other_system = if progress.is_none() {
             Box::pin(super::predecessor::find(client, &cluster.config, source)).await?
         } else {
@@ -197,13 +195,14 @@ impl Transactions {
             Some((stored, base)) => ([&self.key, delta::KEY_SUFFIX].concat().into(), stored, Some(base)),
             None => (self.key.clone(), value.clone(), self.writes_deltas.then(|| delta::Base::of(progress)).flatten()),
         };
+        let record = (value, headers[..].into());
         self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));
         self.flush().await?;
         self.base = base;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());
         match self.open.take() {
-            Some(transaction) => Ok((transaction.commit(), self.last_commit.begin((value, self.commit_time)))),
+            Some(transaction) => Ok((transaction.commit(), self.last_commit.begin(record))),
             None => unreachable!("it was opened above"),
         }
     }

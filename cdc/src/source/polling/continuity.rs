@@ -42,7 +42,7 @@ impl Poller {
             None if resumed.end > Lsn::ZERO => return Err(refused(WindowError.to_string())),
             None => {
                 if !self.options.publish_existing {
-                    self.options.status.mark().restart(look.next.cast_signed(), 0);
+                    self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
                 }
                 (self.begin(&look).await?, look.next)
             }
@@ -89,7 +89,11 @@ impl Poller {
             return Err(refused("the outbox has rows, but no progress record shows whether they are published. If it was renamed or moved into a section, set its former slot.name. If the connector has run before, run `pillion recover`. Otherwise start with snapshot=initial to publish them, or start once with --adopt-slot (adopt.slot=true) to skip them".to_owned()));
         }
         if has_rows && !options.publish_existing {
-            options.status.gap().accept("the outbox had rows but no progress record, and they were skipped".to_owned());
+            options
+                .status
+                .progress()
+                .gap()
+                .accept("the outbox had rows but no progress record, and they were skipped".to_owned());
         }
         let seen = if options.publish_existing { Seen::default() } else { present };
         self.window(look.next, Seen::default(), seen, look).await
@@ -110,7 +114,7 @@ impl Poller {
         let rest = if seen.is_nothing() {
             "every row in the table will be published"
         } else {
-            self.options.status.mark().restart(look.next.cast_signed(), 0);
+            self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
             "uncertain rows count as published"
         };
         tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");
@@ -134,7 +138,7 @@ impl Poller {
             _ if choices.accept_timeline => Seen::default(),
             _ => return Err(refused(format!("{doubt}, {FIX}"))),
         };
-        self.options.status.gap().accept(format!("before transaction {}, {doubt}", look.next));
+        self.options.status.progress().gap().accept(format!("before transaction {}, {doubt}", look.next));
         Ok(seen)
     }
 
@@ -225,8 +229,8 @@ impl Poller {
                 "{doubt}, so the interrupted snapshot cannot find its remaining rows. Start once with --adopt-slot (adopt.slot=true) to continue without them, then publish them with `pillion outbox audit --repair --since TIME`"
             ))),
             Some(doubt) => {
-                self.options.status.gap().accept(format!("{doubt}, so the initial snapshot is incomplete"));
-                self.options.status.mark().restart(look.next.cast_signed(), 0);
+                self.options.status.progress().gap().accept(format!("{doubt}, so the initial snapshot is incomplete"));
+                self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
                 Ok(())
             }
             None => Ok(()),

@@ -8,6 +8,7 @@ use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ControlError, ask};
 use crate::progress::anchor::Sample;
+use crate::progress::gap::GapCause;
 use crate::source::stored::{TransactionIds, widen};
 
 const LOCK_ATTEMPTS: u32 = 50;
@@ -37,7 +38,8 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
         let added_by = member.published.as_ref().and_then(|it| it.added_by);
         added_by.map_or(0, |xid| widen(xid as u32, next))
     };
-    let Some(horizon) = status.anchor().hold_for_join(catalog.members().map(joined).max().unwrap_or(0)) else {
+    let Some(horizon) = status.progress().anchor().hold_for_join(catalog.members().map(joined).max().unwrap_or(0))
+    else {
         return;
     };
     for member in catalog.members().filter(|it| joined(it) >= horizon.xid) {
@@ -45,14 +47,12 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
         let rows = format!("{} WHERE {} AND {}", name.quoted(), ids.at_least(horizon.xid), ids.below(xid));
         // A table that cannot be searched may have such rows.
         if !ask(control.client(), &format!("{LOOKUP} SELECT FROM {rows} LIMIT 1")).await.is_ok_and(|it| it.is_empty()) {
-            let cause = format!(
-                "transaction {xid} added {name} to the publication, and any rows that were written while it was outside are not published"
-            );
-            status.gap().accept_since(cause, Some(horizon.time_ms));
-            status.gap().request_commit();
+            let cause = GapCause::Join(format!("transaction {xid} added {name} to the publication"));
+            status.progress().gap().accept_since(cause, Some(horizon.time_ms));
+            status.progress().gap().request_commit();
         }
     }
-    status.anchor().release_join();
+    status.progress().anchor().release_join();
 }
 
 /// Takes the slot's recovery lock until the connection ends. A later leader of a replica set can end that connection.

@@ -272,7 +272,7 @@ impl Monitor {
             if failure.is_none() {
                 if let Ok(sample) = sample {
                     super::recovery::check_joined_tables(&self.control, &self.config, &catalog, sample).await;
-                    status.anchor().add_sample(sample);
+                    status.progress().anchor().add_sample(sample);
                     self.catalog = (sample.oldest_xid == sample.next_xid).then_some((sample.next_xid, catalog));
                 }
                 break;

@@ -211,7 +211,7 @@ impl ReplicationSession for SnapshotSession {
     }
 
     fn resume_at(&mut self, progress: &Progress) {
-        let gap = self.options.status.gap();
+        let gap = self.options.status.progress().gap();
         if self.has_missed_rows && self.pending.is_some() {
             gap.accept("rows of the new outbox table may have been deleted before its snapshot; only the service can write them again".to_owned());
         } else if self.has_missed_rows {

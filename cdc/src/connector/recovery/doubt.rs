@@ -1,0 +1,62 @@
+//! The reasons for which a recovery needs a person's consent.
+
+use serde::{Serialize, Serializer};
+
+/// A reason not to recover unattended. A person accepts the doubts of a plan, and any other doubt stops its execution.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Doubt {
+    /// The broker is empty, or the connector has never published to it.
+    #[error(
+        "this cluster has no progress of the connector, so every row that its topics lack counts as unpublished (for a first start, run `pillion outbox init --apply`; after a lost volume, prefer `pillion restore`)"
+    )]
+    NoProgress,
+    /// The progress is a poller's or an earlier release's.
+    #[error("the progress does not say which rows of the table were published")]
+    NoAnchor,
+    /// The server lacks published commits, and was not merely promoted.
+    #[error("the database has gone further back in time than a failover explains")]
+    Rewound,
+    /// The broker that a restore has replaced may have pruned rows of the gap.
+    #[error("the backup is older than outbox.retention.ms, so later rows may be pruned")]
+    OldBackup,
+    /// Neither transaction ids nor times bound the gap.
+    #[error(
+        "the rows may have new transaction ids and have no created_at of type timestamptz, so every row that the topics lack counts as unpublished"
+    )]
+    NoTimes,
+    /// Only times that the service has chosen bound the gap.
+    #[error("the application sets created_at, so a backdated row in the gap would be missed")]
+    ServiceTimes,
+    /// Events were published, but none of their rows is recorded.
+    #[error("no published row is known that would show whether the table is complete")]
+    NoWitness,
+    /// An interrupted recovery had doubts.
+    #[error("a person began this recovery")]
+    BegunByPerson,
+    /// The table does not have every event.
+    #[error("the service emits logical messages, and those in the gap are in no table")]
+    Messages,
+    /// Several recoveries have followed each other.
+    #[error("something keeps removing the slot before the connector can stream")]
+    RepeatedLoss,
+    /// Another broker may have published the rows of the gap.
+    #[error("the slot was recreated, or this broker is a stale copy of one that has read from it")]
+    StaleBroker,
+    /// A table connector's server has another system identifier.
+    #[error(
+        "if this database is a clone or is unrelated, the resynchronization deletes the other database's rows from the topics. Renamed columns are not followed to another server, so the settings must name each excluded or masked column as it is called now"
+    )]
+    ReplacedTables,
+    /// This table lacks the row with this id.
+    #[error("{0} lacks published event {1}, so rows are being deleted, or this is a clone or a restored database")]
+    MissingWitness(String, String),
+    /// The configured address has changed from the first to the second.
+    #[error("the database was at {0} and is now at {1}, so it may be a clone")]
+    Moved(String, String),
+}
+
+impl Serialize for Doubt {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}

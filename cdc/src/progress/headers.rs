@@ -1,0 +1,122 @@
+//! The headers of a progress record that decide what pruning deletes and what a recovery publishes.
+//!
+//! They are written and read together, and an event that concerns several of them is one method here.
+//! docs/contributing/connector.md#terms defines them, with an example.
+
+use parking_lot::Mutex;
+use pillion_client::Header;
+
+use super::Progress;
+use super::anchor::{self, Anchor, SharedAnchor, Witnesses};
+use super::gap::{self, GapCause, SharedGap};
+use super::keys::{self, KeyedTables};
+use super::mark::{self, SharedMark};
+
+/// The values for a running connector's next progress record.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressHeaders {
+    mark: SharedMark,
+    gap: SharedGap,
+    keys: Mutex<KeyedTables>,
+    anchor: SharedAnchor,
+}
+
+/// A recovery that has compared the table with the topics, and is about to publish.
+pub(crate) struct Recovering {
+    /// It stays unchanged until the recovery has finished, so that an interrupted one can start again.
+    pub(crate) anchor: Anchor,
+    /// The description of its doubts and risks, if it has any.
+    pub(crate) report: Option<String>,
+    /// The new slot streams this transaction and all later ones.
+    pub(crate) next_xid: i64,
+    /// Whether a row may remain unpublished, so that pruning must keep the present rows.
+    pub(crate) may_skip_rows: bool,
+    /// Whether the earlier transaction ids and positions mean nothing on this server.
+    pub(crate) has_new_history: bool,
+}
+
+impl ProgressHeaders {
+    /// The headers for the record of `progress`.
+    pub(crate) fn headers(&self, progress: &Progress) -> Vec<Header> {
+        let keys = self.keys.lock().header();
+        [self.mark.header(), self.gap.header(), Some(keys), self.anchor.header(progress)]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Whether this is one of the headers that [`Self::headers`] writes.
+    pub(crate) fn owns(header: &Header) -> bool {
+        [mark::HEADER, gap::HEADER, keys::HEADER, anchor::HEADER].contains(&&*header.key)
+    }
+
+    /// Continues from the headers of the last committed record.
+    pub(crate) fn resume(&self, headers: &[Header]) {
+        self.mark.resume(headers);
+        self.gap.resume(headers);
+        self.keys.lock().resume(headers);
+        self.anchor.set(Anchor::of(headers));
+    }
+
+    /// A flag has let the connector start after rows that it has not published.
+    pub(crate) fn skipped(&self, cause: String) {
+        self.gap.accept_since(GapCause::Skip(cause), self.anchor.published_until_ms());
+        self.anchor.set(None);
+    }
+
+    /// A flag has let the connector continue on a server that lacks published rows.
+    pub(crate) fn diverged(&self, cause: String) {
+        self.gap.accept(cause);
+        self.anchor.set(None);
+    }
+
+    /// The broker was restored from a backup, so the slot is expected to be ahead.
+    pub(crate) fn restored(&self) {
+        self.anchor.mark_restored();
+    }
+
+    /// A recovery begins to publish.
+    pub(crate) fn recovering(&self, recovery: Recovering) {
+        if let Some(report) = recovery.report {
+            self.gap.accept_since(GapCause::Recovery(report), None);
+        }
+        if recovery.may_skip_rows {
+            self.mark.restart(recovery.next_xid, 0);
+        }
+        if recovery.has_new_history {
+            self.mark.rebase(recovery.next_xid);
+        }
+        self.anchor.set(Some(recovery.anchor));
+    }
+
+    /// A recovery has published everything up to `last_rows`, and the stream continues at `anchor`.
+    pub(crate) fn recovered(&self, anchor: Anchor, last_rows: &Witnesses) {
+        let recoveries = anchor.recoveries + 1;
+        self.anchor.set(Some(anchor));
+        for (table, last) in last_rows {
+            self.anchor.add_row(table, last.id.as_bytes(), last.xid, last.time_ms);
+        }
+        self.anchor.set_recoveries(recoveries);
+    }
+
+    /// A recovery has finished for a polled outbox, which has no anchor.
+    pub(crate) fn recovered_by_polling(&self) {
+        self.anchor.set(None);
+    }
+
+    pub(crate) fn mark(&self) -> &SharedMark {
+        &self.mark
+    }
+
+    pub(crate) fn gap(&self) -> &SharedGap {
+        &self.gap
+    }
+
+    pub(crate) fn keys(&self) -> &Mutex<KeyedTables> {
+        &self.keys
+    }
+
+    pub(crate) fn anchor(&self) -> &SharedAnchor {
+        &self.anchor
+    }
+}
