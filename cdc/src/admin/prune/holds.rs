@@ -7,6 +7,7 @@ use pillion_client::{AclOperation, Client};
 use pillion_trace_context::causes;
 use thiserror::Error;
 
+use super::earlier_rows::{self, UNKNOWN_COUNT};
 use super::id_set::IdSet;
 use super::{IS_OLD, PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transaction};
 use crate::admin::coverage::{Coverage, precedes};
@@ -151,37 +152,41 @@ impl<'a> Holds<'a> {
 
     /// SQL: whether a row was written since the mark. If an earlier row may have been updated, the time decides too.
     async fn follows(&self, mark: Mark) -> Result<String, PruneError> {
-        let (precedes, client) = (precedes(mark.since), self.control.client());
+        let precedes = precedes(mark.since);
+        let facts = self.read_earlier_rows(&precedes, mark.earlier).await?;
+        let baseline = match facts.valid_baseline() {
+            Some(baseline) => baseline,
+            None => EarlierRows { count: UNKNOWN_COUNT, updates: facts.updates, ..self.count_rows("true").await? },
+        };
+        self.config.status.progress().mark().update(mark.since, |mark| mark.earlier = Some(baseline));
+        let is_later = facts.kept_until_ms(baseline).map_or("true".to_owned(), written_after);
+        Ok(format!("not {precedes} and {is_later}"))
+    }
+
+    async fn read_earlier_rows(
+        &self,
+        precedes: &str,
+        baseline: Option<EarlierRows>,
+    ) -> Result<earlier_rows::Facts, PruneError> {
+        let client = self.control.client();
         let count_updates = || async { client.query_one(UPDATES, &[&self.leaves()]).await?.try_get::<_, i64>(0) };
         let mut updates = count_updates().await?;
-        let (found, mut has_columns) = (self.count_rows(&precedes).await?, true);
+        let found = self.count_rows(precedes).await?;
+        let mut has_time_columns = true;
         for table in &self.catalog.tables {
-            has_columns &=
-                Chronology::read(client, table.name(), &self.config.router).await?.event_time()?.column.is_some();
+            let chronology = Chronology::read(client, table.name(), &self.config.router).await?;
+            has_time_columns &= chronology.event_time()?.column.is_some();
         }
-        let mut is_redated = false;
-        if let Some(first) = mark.earlier.filter(|first| (found.count + 1..i64::MAX).contains(&first.count)) {
-            let kept = self.count_rows(&format!("({precedes} or not {})", written_after(first.until_ms))).await?.count;
-            // The missing rows were deleted, or an update gave them a later time.
-            if kept < first.count {
-                if first.updates == updates {
-                    tokio::time::sleep(STATISTICS_DELAY).await;
-                    updates = count_updates().await?;
-                }
-                is_redated = first.updates != updates;
+        let mut have_vanished = false;
+        if let Some(baseline) = baseline.filter(|it| it.count > found.count && it.count != UNKNOWN_COUNT) {
+            let is_recognized = format!("({precedes} or not {})", written_after(baseline.until_ms));
+            have_vanished = self.count_rows(&is_recognized).await?.count < baseline.count;
+            if have_vanished && baseline.updates == updates {
+                tokio::time::sleep(STATISTICS_DELAY).await;
+                updates = count_updates().await?;
             }
         }
-        let first = match mark.earlier {
-            Some(first) if has_columns && first.count >= found.count && !is_redated => first,
-            // An update also changes a row's commit time.
-            Some(first) if first.updates == updates && [found.count, i64::MAX].contains(&first.count) => first,
-            None if updates == 0 => found,
-            // Any of the present rows may be an earlier one.
-            _ => EarlierRows { count: i64::MAX, updates, ..self.count_rows("true").await? },
-        };
-        self.config.status.progress().mark().update(mark.since, |mark| mark.earlier = Some(first));
-        let is_later = if found.count < first.count { written_after(first.until_ms) } else { "true".to_owned() };
-        Ok(format!("not {precedes} and {is_later}"))
+        Ok(earlier_rows::Facts { baseline, found, have_vanished, updates, has_time_columns })
     }
 
     /// Keeps the rows that a connector's progress shows may be unpublished: those before a gap and, if it

@@ -10,6 +10,7 @@
 //! Each batch is a transaction of its own, and a partition that is dropped too: whatever ends the command, what is done
 //! is done, and running it again goes on.
 
+mod earlier_rows;
 mod holds;
 mod id_set;
 pub(crate) mod retention;

@@ -107,7 +107,7 @@ struct Scan {
 
 impl Comparison {
     pub(super) async fn of(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Self> {
-        let (config, bound) = (attempt.config, diagnosis.bound);
+        let (config, bound) = (attempt.config, diagnosis.assessment.bound);
         let router = config.new_router().map_err(RecoveryError::refused)?;
         outbox.select(&bound).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
@@ -142,8 +142,8 @@ impl Comparison {
         let (has_exact_times, has_exact_order) = (outbox.has_exact_times(), outbox.has_exact_order());
         let gap = diagnosis.stored.as_ref().and_then(|it| Gap::of(&it.headers));
         let may_have_skipped = config.on_error == OnError::Skip
-            || !diagnosis.doubts.is_empty()
-            || diagnosis.has_changed_publication
+            || !diagnosis.assessment.doubts.is_empty()
+            || diagnosis.assessment.has_changed_publication
             || gap.as_ref().is_some_and(Gap::has_skipped_rows);
         let mut judge = Judge { bound, has_exact_times, has_exact_order, may_have_skipped, ..Judge::default() };
         let mut rows = by_key.finish()?;
@@ -151,7 +151,7 @@ impl Comparison {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
         let mut risks = Vec::new();
-        if diagnosis.has_lost_commits {
+        if diagnosis.assessment.has_lost_commits {
             risks.push(lost_events(attempt, outbox, diagnosis).await?);
         }
         risks.extend(describe(&judge, outbox, &router).await?);
@@ -161,7 +161,8 @@ impl Comparison {
                 "the outbox has had updates and has no created_at, so old rows may be published twice".to_owned(),
             );
         }
-        let plan = Plan { cause: diagnosis.cause.clone(), missing_rows, doubts: diagnosis.doubts.clone(), risks };
+        let plan =
+            Plan { cause: diagnosis.cause.clone(), missing_rows, doubts: diagnosis.assessment.doubts.clone(), risks };
         Ok(Self {
             plan,
             has_held_rows: judge.risks.contains_key(&Risk::Held),
@@ -320,7 +321,7 @@ async fn letters(attempt: &Attempt<'_>, outbox: &Outbox<'_>, bound: &Bound) -> R
 
 /// Names the published events whose rows the database lacks.
 async fn lost_events(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<String> {
-    let Bound { xid, time_ms, .. } = diagnosis.bound;
+    let Bound { xid, time_ms, .. } = diagnosis.assessment.bound;
     let from_ms = if xid.is_some() { time_ms } else { outbox.last_time_before(time_ms).await?.unwrap_or(0) };
     let (mut lost, mut is_complete) = (Vec::new(), true);
     for topic in diagnosis.stored.iter().flat_map(|it| it.topics()).filter(|it| *it != attempt.config.dead_letter_topic)

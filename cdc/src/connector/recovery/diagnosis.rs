@@ -1,6 +1,7 @@
 //! Finds out whether there is a gap, where it begins, and what speaks against filling it unasked. It changes nothing.
 
-use super::bound::{Bound, CLOCK_MARGIN_MS, keeps_transactions, may_be_pruned_unseen, shared_history, was_pruned};
+use super::assessment::{AnchorFacts, Assessment, Facts, PointFacts, was_promoted};
+use super::bound::shared_history;
 use super::comparison::UNIQUE_ID_BYTES;
 use super::error::{RecoveryError, Result};
 use super::outbox::Outbox;
@@ -19,7 +20,6 @@ use crate::source::polling::{self, identity};
 use crate::source::replication::slot_position;
 use crate::source::stored::widen;
 
-const RECOVERIES_MAX: u32 = 5;
 /// The most transaction ids by which a savepoint is assumed to follow its transaction.
 const SAVEPOINT_DISTANCE_MAX: u32 = 1000;
 
@@ -28,14 +28,7 @@ pub(super) struct Diagnosis {
     pub(super) stored: Option<Stored>,
     pub(super) anchor: Option<Anchor>,
     pub(super) cause: String,
-    pub(super) doubts: Vec<Doubt>,
-    pub(super) bound: Bound,
-    /// Whether the database may lack rows that were published.
-    pub(super) has_lost_commits: bool,
-    /// Whether the stream may have lacked some rows after the bound.
-    pub(super) has_changed_publication: bool,
-    /// The witnesses that the tables still have.
-    pub(super) witnesses: Witnesses,
+    pub(super) assessment: Assessment,
 }
 
 impl Diagnosis {
@@ -59,18 +52,16 @@ impl Diagnosis {
             return Ok(None);
         };
         let was_read = matches!(cause, Cause::Ahead(_)) && !server.slot.is_new;
-        let mut diagnosis = Self::new(server, stored, cause.to_string());
+        let has_lost_commits = stored.as_ref().is_some_and(|Stored { progress, .. }| {
+            let is_rewound = progress.commit_lsn >= shared_history(&server, progress.timeline);
+            cause == Cause::Diverged || progress.system_id == server.system_id && is_rewound
+        });
+        let mut diagnosis = Self::new(attempt, &outbox, server, stored, cause.to_string(), has_lost_commits).await?;
         if let Some(anchor) = diagnosis.anchor.as_ref().filter(|it| !it.is_restored && !it.address.is_empty())
             && (was_read || claim::load(control, &config.slot).await? > anchor.current.horizon.time_ms)
         {
-            diagnosis.doubts.push(Doubt::StaleBroker);
+            diagnosis.assessment.doubts.insert(0, Doubt::StaleBroker);
         }
-        if let Some(Stored { progress, .. }) = &diagnosis.stored {
-            let is_rewound = progress.commit_lsn >= shared_history(&diagnosis.server, progress.timeline);
-            diagnosis.has_lost_commits =
-                cause == Cause::Diverged || progress.system_id == diagnosis.server.system_id && is_rewound;
-        }
-        diagnosis.find_bound(attempt, &outbox).await?;
         control.client().batch_execute("COMMIT").await?;
         Ok(Some(diagnosis))
     }
@@ -91,86 +82,55 @@ impl Diagnosis {
                 None => "polling cannot tell which rows are published".to_owned(),
             };
             let has_lost_commits = !outbox.lacking(Vec::from_iter(stored.as_ref().and_then(last_id))).await?.is_empty();
-            diagnosis
-                .insert(Self { has_lost_commits, ..Self::new(server, stored, cause) })
-                .find_bound(attempt, &outbox)
-                .await?;
+            diagnosis = Some(Self::new(attempt, &outbox, server, stored, cause, has_lost_commits).await?);
         }
         control.client().batch_execute("COMMIT").await?;
         Ok(diagnosis)
     }
 
-    fn new(server: ServerIdentity, stored: Option<Stored>, cause: String) -> Self {
-        let anchor = stored.as_ref().and_then(|it| Anchor::of(&it.headers));
-        let (doubts, bound, has_lost_commits, has_changed_publication, witnesses) = Default::default();
-        Self { server, stored, anchor, cause, doubts, bound, has_lost_commits, has_changed_publication, witnesses }
+    /// Reads the remaining facts, and assesses them.
+    async fn new(
+        attempt @ Attempt { config, .. }: &Attempt<'_>,
+        outbox: &Outbox<'_>,
+        server: ServerIdentity,
+        stored: Option<Stored>,
+        cause: String,
+        has_lost_commits: bool,
+    ) -> Result<Self> {
+        let mut anchored = None;
+        if let Some(anchor) = stored.as_ref().and_then(|it| Anchor::of(&it.headers)) {
+            let current = read_point(outbox, &anchor.current).await?;
+            let earlier =
+                if was_promoted(&anchor, &server) { Some(read_point(outbox, &anchor.earlier).await?) } else { None };
+            anchored = Some(AnchorFacts { anchor, current, earlier });
+        }
+        let facts = Facts {
+            server,
+            address: config.postgres.location(),
+            progress: stored.as_ref().map(|it| it.progress.clone()),
+            last_commit_ms: stored.as_ref().and_then(Stored::commit_time_ms),
+            has_lost_commits,
+            is_polled: attempt.is_polled(),
+            retention_ms: config.kafka.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64),
+            has_times: outbox.has_times(),
+            has_default_times: outbox.has_default_times(),
+            next_xid: outbox.next_xid,
+            now_ms: outbox.now_ms,
+        };
+        let assessment = facts.assess(anchored.as_ref());
+        Ok(Self { server: facts.server, stored, anchor: anchored.map(|it| it.anchor), cause, assessment })
     }
+}
 
-    async fn find_bound(&mut self, attempt @ Attempt { config, .. }: &Attempt<'_>, outbox: &Outbox<'_>) -> Result<()> {
-        let Some(stored @ Stored { progress, .. }) = &self.stored else {
-            self.doubts.push(Doubt::NoProgress);
-            self.bound.published_ms = outbox.now_ms;
-            return Ok(());
-        };
-        let Some(anchor) = &self.anchor else {
-            self.doubts.push(Doubt::NoAnchor);
-            let is_complete = if attempt.is_polled() { !progress.is_partial() } else { !progress.is_read_from_table() };
-            let last_ms = if is_complete { stored.commit_time_ms() } else { None };
-            let time_ms = last_ms.map_or(0, |time_ms| time_ms - CLOCK_MARGIN_MS);
-            self.bound = Bound { xid: None, time_ms, since_ms: 0, published_ms: last_ms.unwrap_or(outbox.now_ms) };
-            return Ok(());
-        };
-        let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64);
-        let missing = |point: &Point, found: &Witnesses| {
-            // A table that was renamed or replaced has no witness, which matters unless another table has one.
-            let mut lacking = point.witnesses.iter().filter(|(table, _)| {
-                !found.contains_key(*table) && (found.is_empty() || outbox.table_of(table).is_some())
-            });
-            let (table, witness) = lacking.find(|(_, it)| !was_pruned(it, anchor, retention_ms, outbox.now_ms))?;
-            Some(Doubt::MissingWitness(table.clone(), witness.id.clone()))
-        };
-        let (mut point, mut found) = (&anchor.current, outbox.find(&anchor.current.witnesses).await?);
-        let mut doubt = missing(point, &found);
-        let horizon = &point.horizon;
-        let was_promoted = horizon.system == self.server.system_id && horizon.timeline < self.server.timeline;
-        let has_point =
-            |point: &Point| point.horizon.lsn <= shared_history(&self.server, point.horizon.timeline).as_u64();
-        let may_lack_witness = self.has_lost_commits || progress.is_recovering() && doubt.is_some();
-        if was_promoted && has_point(&anchor.earlier) && (may_lack_witness || doubt.is_none() && !has_point(point)) {
-            (point, found) = (&anchor.earlier, outbox.find(&anchor.earlier.witnesses).await?);
-            doubt = missing(point, &found);
-        } else if self.has_lost_commits {
-            doubt = Some(Doubt::Rewound);
-        }
-        let horizon = &point.horizon;
-        let excludes_rewrite = outbox.has_times() || outbox.has_rows_before(horizon.xid).await?;
-        let streamed = without_savepoints(outbox, point, &found).await?;
-        let has_ids = doubt.is_none()
-            && horizon.xid <= outbox.next_xid
-            && keeps_transactions(point, &streamed, &self.server, excludes_rewrite);
-        let published = anchor.current.witnesses.values().map(|it| it.time_ms).chain(stored.commit_time_ms());
-        let (xid, published_ms) = (has_ids.then_some(horizon.xid), published.max().unwrap_or(0));
-        self.bound = Bound { xid, time_ms: horizon.time_ms, since_ms: anchor.since_ms, published_ms };
-        (self.has_lost_commits, self.witnesses) = (self.has_lost_commits || doubt.is_some(), found);
-        // An upgrade recreates the publication, which hides the time of its last change.
-        self.has_changed_publication =
-            horizon.system == self.server.system_id && outbox.has_publication_changed_since(horizon.xid).await?;
-        self.doubts.extend(doubt);
-        if may_be_pruned_unseen(anchor, retention_ms, outbox.now_ms) {
-            self.doubts.push(Doubt::OldBackup);
-        }
-        if !has_ids && !outbox.has_times() {
-            self.doubts.push(Doubt::NoTimes);
-        }
-        if !has_ids && outbox.has_times() && !outbox.has_default_times() {
-            self.doubts.push(Doubt::ServiceTimes);
-        }
-        if anchor.current.witnesses.is_empty() && progress.last_event_id.is_some() {
-            self.doubts.push(Doubt::NoWitness);
-        }
-        self.doubts.extend(doubts_of(anchor, &config.postgres.location()));
-        Ok(())
-    }
+async fn read_point(outbox: &Outbox<'_>, point: &Point) -> Result<PointFacts> {
+    let found = outbox.find(&point.witnesses).await?;
+    Ok(PointFacts {
+        streamed: without_savepoints(outbox, point, &found).await?,
+        found,
+        former_tables: point.witnesses.keys().filter(|table| outbox.table_of(table).is_none()).cloned().collect(),
+        excludes_rewrite: outbox.has_times() || outbox.has_rows_before(point.horizon.xid).await?,
+        has_changed_publication: outbox.has_publication_changed_since(point.horizon.xid).await?,
+    })
 }
 
 /// The witnesses with the transaction ids that the stream reported. A row that was written in a savepoint, as timers are,
@@ -188,22 +148,6 @@ async fn without_savepoints(outbox: &Outbox<'_>, point: &Point, found: &Witnesse
         }
     }
     Ok(streamed)
-}
-
-fn doubts_of(anchor: &Anchor, address: &str) -> Vec<Doubt> {
-    let mut doubts = Vec::new();
-    if anchor.address.is_empty() {
-        doubts.push(Doubt::BegunByPerson);
-    } else if anchor.address != address {
-        doubts.push(Doubt::Moved(anchor.address.clone(), address.to_owned()));
-    }
-    if anchor.has_messages {
-        doubts.push(Doubt::Messages);
-    }
-    if anchor.recoveries >= RECOVERIES_MAX {
-        doubts.push(Doubt::RepeatedLoss);
-    }
-    doubts
 }
 
 /// Checks everything but the slot, and returns whether that can be read.

@@ -13,6 +13,7 @@
 //!
 //! A polled outbox has a polling window in place of the slot. Captured tables are [resynchronized](tables) instead.
 
+mod assessment;
 mod bound;
 mod comparison;
 mod diagnosis;
@@ -148,10 +149,10 @@ impl<'a> Attempt<'a> {
     async fn run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
         let (config, status) = (self.config, &self.config.status);
         let Some(diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
-        if diagnosis.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
-            return Err(RecoveryError::Doubtful { cause: diagnosis.cause, doubts: diagnosis.doubts });
+        if diagnosis.assessment.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
+            return Err(RecoveryError::Doubtful { cause: diagnosis.cause, doubts: diagnosis.assessment.doubts });
         }
-        let (cause, from_transaction) = (&diagnosis.cause, diagnosis.bound.xid);
+        let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");
         status.progress().anchor().begin_session(config.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
@@ -193,19 +194,19 @@ impl<'a> Attempt<'a> {
     ) -> Result<Comparison> {
         let (config, status) = (self.config, &self.config.status);
         let outbox = Outbox::open(self, Some(snapshot)).await?;
-        if outbox.find(&diagnosis.witnesses).await?.len() < diagnosis.witnesses.len() {
+        if outbox.find(&diagnosis.assessment.witnesses).await?.len() < diagnosis.assessment.witnesses.len() {
             return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
         }
         let comparison = Comparison::of(self, &outbox, diagnosis).await?;
         let Plan { cause, doubts, missing_rows, .. } = &comparison.plan;
         let cautions = comparison.plan.cautions();
         status.progress().recovering(Recovering {
-            anchor: diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.bound.as_anchor()),
+            anchor: diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor()),
             report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),
             next_xid: sample.next_xid.cast_signed(),
             may_skip_rows: comparison.has_held_rows || !doubts.is_empty(),
-            has_new_history: diagnosis.bound.xid.is_none()
-                || diagnosis.has_lost_commits
+            has_new_history: diagnosis.assessment.bound.xid.is_none()
+                || diagnosis.assessment.has_lost_commits
                 || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id),
         });
         commit(publisher, &Progress::recovering(&diagnosis.server)).await?;
@@ -244,13 +245,16 @@ impl<'a> Attempt<'a> {
         let progress = Progress { commit_lsn: Lsn::new(slot.sample.lsn - 1), ordinal: 1, ..end };
         let former = diagnosis.anchor.unwrap_or_default();
         // If the service deletes its rows, the missing witnesses must show that at the next gap too.
-        let has_no_rows = diagnosis.witnesses.is_empty() && comparison.last_rows.is_empty();
-        let witnesses =
-            if has_no_rows && !diagnosis.doubts.is_empty() { former.current.witnesses } else { diagnosis.witnesses };
+        let has_no_rows = diagnosis.assessment.witnesses.is_empty() && comparison.last_rows.is_empty();
+        let witnesses = if has_no_rows && !diagnosis.assessment.doubts.is_empty() {
+            former.current.witnesses
+        } else {
+            diagnosis.assessment.witnesses
+        };
         let earlier = Point { horizon: slot.sample.horizon(&progress), witnesses };
         let anchor = Anchor {
             address: config.postgres.location(),
-            since_ms: diagnosis.bound.since_ms,
+            since_ms: diagnosis.assessment.bound.since_ms,
             current: earlier.clone(),
             earlier,
             is_restored: false,
