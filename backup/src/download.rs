@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use pillion_broker::internal::backup::Restore;
+use pillion_broker::{Disk, RealDisk};
 use tokio::task::spawn_blocking;
 
 use crate::Progress;
@@ -58,6 +59,22 @@ pub async fn restore(
         }
     }
     Ok(())
+}
+
+/// Gives the segments of a finished restore their original modification times, so that the restore does not restart their
+/// retention. A file whose time cannot be set is only kept for longer.
+pub fn restore_times(manifest: &Manifest, directory: &Path) {
+    let mut log = String::new();
+    for line in manifest.lines().map_while(io::Result::ok) {
+        match line {
+            Line::Log { directory, .. } => log = directory,
+            Line::Segment { base_offset, modified_ms: Some(modified_ms), .. } => {
+                let time = std::time::UNIX_EPOCH + Duration::from_millis(modified_ms);
+                let _ = RealDisk.set_modified(&Restore::segment_path(directory, &log, base_offset), time);
+            }
+            Line::Segment { .. } => {}
+        }
+    }
 }
 
 /// Verifies backups of one history, and reads a chunk that they share only once.

@@ -27,7 +27,7 @@ mod upload;
 
 pub use config::{BackupConfig, backup_settings};
 pub use destination::Destination;
-pub use download::{Verifier, restore};
+pub use download::{Verifier, restore, restore_times};
 pub use error::BackupError;
 pub use expiry::expire_ancestors;
 pub use heartbeat::Heartbeat;

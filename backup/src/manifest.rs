@@ -51,7 +51,7 @@ pub struct Header {
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub(crate) enum Line {
     Log { directory: String, topic_id: Option<String>, start: i64, end: i64, expires_at_ms: Option<i64> },
-    Segment { base_offset: i64, bytes: u64, chunks: Vec<ChunkId> },
+    Segment { base_offset: i64, bytes: u64, chunks: Vec<ChunkId>, modified_ms: Option<u64> },
 }
 
 /// A manifest whose checksum and structure have been verified.

@@ -209,6 +209,7 @@ impl Uploader {
             Line::Segment {
                 base_offset: segment.base_offset,
                 bytes: segment.bytes,
+                modified_ms: segment.modified_ms(),
                 chunks: self
                     .segments
                     .get(&segment.identity)

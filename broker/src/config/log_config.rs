@@ -26,6 +26,8 @@ pub(crate) struct LogConfig {
     pub(crate) flush_ms: i64,
     /// Milliseconds that records are kept; −1 for ever (`retention.ms`).
     pub(crate) retention_ms: i64,
+    /// Whether that time begins no earlier than a segment's last append (`log.retention.basis`).
+    pub(crate) retains_from_append: bool,
     /// Bytes that are kept; −1 for all (`retention.bytes`).
     pub(crate) retention_bytes: i64,
     /// Milliseconds that a deleted segment's files stay under another name (`file.delete.delay.ms`).
@@ -59,6 +61,7 @@ impl Default for LogConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             retention_ms: WEEK_MS,
+            retains_from_append: false,
             retention_bytes: -1,
             file_delete_delay_ms: 60_000,
             delete: true,
@@ -106,6 +109,7 @@ impl LogConfig {
             flush_messages: topic.flush_messages(),
             flush_ms: topic.flush_ms(),
             retention_ms: topic.retention_ms(),
+            retains_from_append: topic.retains_from_append(),
             retention_bytes: topic.retention_bytes(),
             file_delete_delay_ms: topic.file_delete_delay_ms(),
             delete: cleanup.delete,

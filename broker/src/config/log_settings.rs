@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pillion_settings::Change::AtRunTime;
 use pillion_settings::Kind::{self, Int, Long};
-use pillion_settings::{Parser, Table, at_least, boolean, field, number};
+use pillion_settings::{Parser, Table, at_least, boolean, choice, field, number};
 
 use super::topic::{TOPIC_CONFIG_KEYS, TopicConfigKey, TopicValues};
 use super::{BrokerConfig, Setting, Volume};
@@ -114,6 +114,8 @@ fn own_rows() -> Vec<Setting> { vec![
         "the time in milliseconds after which a log is synced to disk").applied(AtRunTime),
     Setting::new("log.flush.offset.checkpoint.interval.ms", millis(Int, 0).duration(1),
         "60000", field!(log.offset_checkpoint_interval), "how often the checkpoint files are written"),
+    Setting::new("log.retention.basis", choice(&[("timestamp", false), ("append", true)]), "timestamp", field!(log.topics.retains_from_append),
+        "the start of a record's retention time: its timestamp, as in Kafka, or its append if that is later"),
     Setting::new("log.retention.check.interval.ms", millis(Long, 1).duration(1),
         "300000", field!(log.retention_check_interval),
         "how often the broker checks for segments that retention allows it to delete"),

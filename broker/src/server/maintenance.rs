@@ -90,6 +90,7 @@ struct Rounds {
     closed_written: Option<Instant>,
     /// Monotonic and wall time of the last retention.
     last: (Instant, i64),
+    started_ms: i64,
 }
 
 impl Rounds {
@@ -105,6 +106,7 @@ impl Rounds {
             closed: None,
             closed_written: None,
             last: (now, now_ms()),
+            started_ms: now_ms(),
             broker,
         }
     }
@@ -251,7 +253,8 @@ impl Rounds {
             return;
         }
         let topics = self.broker.topics.snapshot();
-        let moved = !self.broker.config.deletes_nothing && expiry::apply_retention(&self.broker, &topics, now_ms);
+        let moved = !self.broker.config.deletes_nothing
+            && expiry::apply_retention(&self.broker, &topics, self.started_ms, now_ms);
         // What is to go must not come back: the logs' new starts are on disk before a segment goes.
         if moved && let Err(error) = self.broker.write_checkpoints() {
             tracing::warn!(%error, "cannot write the log start offset checkpoint, so no segments are deleted");

@@ -38,6 +38,8 @@ pub struct KafkaOptions {
     pub(crate) leadership: Option<Leadership>,
     pub(crate) schedule: ScheduleOptions,
     pub(crate) outbox_retention: Option<Duration>,
+    /// `outbox.retention.basis=publication`.
+    pub(crate) retains_from_publication: bool,
     /// `on.gap=recover`.
     pub(crate) recovers: bool,
     /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
@@ -70,6 +72,8 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "the codec with which the connector compresses its batches"),
     Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
         "the age at which the process deletes published outbox rows"),
+    Row::new("outbox.retention.basis", choice(&[("timestamp", false), ("publication", true)]), "timestamp", field!(retains_from_publication),
+        "the start of a row's retention time: the time in the row, or its publication if that is later"),
     Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "stop", field!(recovers),
         "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table"),
 ]);
@@ -120,6 +124,7 @@ impl Default for KafkaOptions {
             compression: Compression::None,
             leadership: None,
             outbox_retention: None,
+            retains_from_publication: false,
             recovers: false,
             configured: Vec::new(),
             has_named_slot: false,

@@ -93,14 +93,7 @@ pub(crate) fn set_mark(
         let source = &config.source_options;
         let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
         let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
-        shared.set(Some(Mark {
-            since: server.slot.first_transaction,
-            covers_all,
-            has_joined: false,
-            scope,
-            letters: None,
-            earlier: None,
-        }));
+        shared.set(Some(Mark { since: server.slot.first_transaction, covers_all, scope, ..Mark::default() }));
     }
 }
 

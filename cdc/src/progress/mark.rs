@@ -12,12 +12,14 @@ use parking_lot::Mutex;
 use pillion_client::Header;
 use serde::{Deserialize, Serialize};
 
+use super::publication_times::PublicationTimes;
+
 pub(super) const HEADER: &str = "published-since";
 
 /// A row's commit LSN and ordinal.
 pub(crate) type LetterPosition = (u64, u64);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// A transaction id with its epoch.
     pub(crate) since: i64,
@@ -33,6 +35,8 @@ pub(crate) struct Mark {
     pub(crate) letters: Option<SentLetters>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) earlier: Option<EarlierRows>,
+    #[serde(default, skip_serializing_if = "PublicationTimes::is_empty")]
+    pub(crate) published: PublicationTimes,
 }
 
 /// The rows that preceded a mark when pruning first counted them. An update hides that a row is one of them.
@@ -66,7 +70,7 @@ pub(crate) struct SharedMark(Arc<Mutex<Option<Mark>>>);
 
 impl SharedMark {
     pub(crate) fn get(&self) -> Option<Mark> {
-        *self.0.lock()
+        self.0.lock().clone()
     }
 
     pub(crate) fn set(&self, mark: Option<Mark>) {
@@ -118,6 +122,7 @@ impl SharedMark {
                 has_joined: false,
                 letters: None,
                 earlier: None,
+                published: PublicationTimes::default(),
                 ..*mark
             };
         }

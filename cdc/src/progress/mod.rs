@@ -16,6 +16,7 @@ pub(crate) mod keys;
 pub(crate) mod mark;
 mod overlap;
 pub(crate) mod owner;
+pub(crate) mod publication_times;
 mod reading;
 mod record;
 pub(crate) mod recreated_slot;

@@ -78,7 +78,9 @@ impl Chosen<'_> {
         mark.write(directory)?;
         pillion_backup::restore(store, entry, manifest, directory, &mut target, progress).await?;
         empty::unmark(directory)?;
-        Ok(target.finish(&header.cluster_id, leader_epoch)?)
+        target.finish(&header.cluster_id, leader_epoch)?;
+        pillion_backup::restore_times(manifest, directory);
+        Ok(())
     }
 }
 

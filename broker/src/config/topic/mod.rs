@@ -125,6 +125,11 @@ impl TopicConfig {
         &self.entries
     }
 
+    /// Whether a segment's retention also waits for the time of its last append.
+    pub(crate) fn retains_from_append(&self) -> bool {
+        self.values.retains_from_append
+    }
+
     /// The volume that the topic's logs are on.
     pub(crate) fn volume(&self) -> crate::config::Volume {
         self.values.volume

@@ -40,6 +40,8 @@ pub(crate) struct TopicValues {
     pub(super) retention_bytes: i64,
     /// Milliseconds, −1 for ever; the broker says it in milliseconds, minutes or hours.
     pub(crate) retention_ms: i64,
+    /// `log.retention.basis=append`, which a topic cannot override.
+    pub(crate) retains_from_append: bool,
     pub(crate) segment_bytes: u64,
     pub(super) segment_index_bytes: u32,
     /// Milliseconds; the broker says it in milliseconds or hours.
@@ -76,6 +78,7 @@ impl Default for TopicValues {
             preallocate: false,
             retention_bytes: 0,
             retention_ms: 0,
+            retains_from_append: false,
             segment_bytes: 0,
             segment_index_bytes: 0,
             segment_jitter_ms: 0,

@@ -55,6 +55,10 @@ impl Disk for GuardedDisk {
         self.0.disk().length_of(path)
     }
 
+    fn set_modified(&self, path: &Path, time: SystemTime) -> io::Result<()> {
+        self.0.disk().set_modified(path, time)
+    }
+
     fn modified(&self, path: &Path) -> io::Result<Option<SystemTime>> {
         self.0.disk().modified(path)
     }

@@ -235,6 +235,13 @@ impl CutSegment {
         if read? == buffer.len() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
+    /// The modification time of its file in milliseconds since 1970, on which its retention may depend. Blocks.
+    #[must_use]
+    pub fn modified_ms(&self) -> Option<u64> {
+        let time = self.broker().ok()?.partitions.files.disk().modified(&self.path().ok()?).ok()??;
+        Some(time.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis() as u64)
+    }
+
     fn broker(&self) -> io::Result<Arc<BrokerState>> {
         leader(self.origin.broker.upgrade()).map_err(io::Error::other)
     }

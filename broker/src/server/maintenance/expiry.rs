@@ -10,7 +10,7 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 
 use crate::coordinator::groups::description::GroupType;
-use crate::coordinator::groups::shard::activity::Reading;
+use crate::coordinator::groups::shard::activity::{Reading, activity_time_ms};
 use crate::coordinator::share::coordinator::scan::has_records;
 use crate::metadata::catalogue::TopicsSnapshot;
 use crate::partition::{Isolation, Partition};
@@ -26,7 +26,7 @@ struct Expiring<'a> {
 }
 
 /// Moves the logs' starts, except where a loss cannot be recorded yet. Returns whether there are segments to delete.
-pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, now_ms: i64) -> bool {
+pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, started_ms: i64, now_ms: i64) -> bool {
     let partitions = || topics.all().flat_map(|topic| &topic.partitions);
     let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
     for partition in partitions() {
@@ -35,7 +35,7 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, now
             by_topic.entry(partition.topic()).or_default().push(Expiring { partition, offsets });
         }
     }
-    match record_unread(broker, &mut by_topic, now_ms) {
+    match record_unread(broker, &mut by_topic, activity_time_ms(started_ms, now_ms)) {
         Ok(()) => {}
         // An unreadable coordinator must not fill the disk.
         Err(ErrorCode::CoordinatorNotAvailable) => {
@@ -55,7 +55,7 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, now
 fn record_unread(
     broker: &BrokerState,
     by_topic: &mut BTreeMap<&str, Vec<Expiring<'_>>>,
-    now_ms: i64,
+    activity_ms: i64,
 ) -> Result<(), ErrorCode> {
     if by_topic.is_empty() {
         return Ok(());
@@ -67,10 +67,10 @@ fn record_unread(
             let kind = if has_members { LossKind::Expired } else { LossKind::Unattended };
             let readings = match group.group_type {
                 GroupType::Share => {
-                    let topic_ids = shard.ask(|core, _| core.active_share_topics(name, now_ms))?;
+                    let topic_ids = shard.ask(|core, _| core.active_share_topics(name, activity_ms))?;
                     broker.shares.readings(name, &topic_ids)?
                 }
-                GroupType::Classic | GroupType::Consumer => shard.ask(|core, _| core.readings(name, now_ms))?,
+                GroupType::Classic | GroupType::Consumer => shard.ask(|core, _| core.readings(name, activity_ms))?,
             };
             for (topic, reading) in readings {
                 let detail = by_topic.get(&*topic).and_then(|expiring| describe_unread(expiring, &reading));

@@ -53,6 +53,12 @@ pub trait Disk: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Sets the time that [`Self::modified`] returns.
+    #[doc(hidden)]
+    fn set_modified(&self, _path: &Path, _time: SystemTime) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes a directory and its parents; one that exists is fine.
     ///
     /// # Errors

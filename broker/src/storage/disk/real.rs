@@ -35,6 +35,10 @@ impl Disk for RealDisk {
         }
     }
 
+    fn set_modified(&self, path: &Path, time: SystemTime) -> io::Result<()> {
+        fs::File::open(path)?.set_modified(time)
+    }
+
     fn modified(&self, path: &Path) -> io::Result<Option<SystemTime>> {
         fs::metadata(path)?.modified().map(Some)
     }

@@ -225,6 +225,13 @@ impl Round {
         };
         let aborted = cleaner.clean_group(group, context, &mut append)?;
         segment.complete(&files).map_err(failed)?;
+        if self.config.retains_from_append {
+            // Otherwise each compaction would restart the records' retention. A failure only keeps them for longer.
+            let appended = group.iter().filter_map(|source| files.disk().modified(&source.path).ok()?).max();
+            if let Some(time) = appended {
+                let _ = files.disk().set_modified(&files.path(base, FileKind::Log), time);
+            }
+        }
         segment.aborted = write_aborted(&files, base, &aborted).map_err(failed)?;
         for kind in FileKind::ALL {
             match files.open_existing(base, kind) {

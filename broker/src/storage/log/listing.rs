@@ -44,7 +44,7 @@ impl Log {
         let expires = self.config.delete && self.config.retention_ms >= 0 && range.start < range.end.offset;
         let mut segments = self.segments.iter().skip(self.segments.index_of(range.start));
         let oldest = segments.find(|segment| segment.max_timestamp >= 0).filter(|_| expires)?;
-        Some(oldest.max_timestamp.saturating_add(self.config.retention_ms))
+        Some(self.segments.retention_start_ms(oldest, &self.config)?.saturating_add(self.config.retention_ms))
     }
 
     /// The path of a listed segment, unless retention or compaction has removed it.

@@ -24,7 +24,7 @@ use crate::progress::{SourceName, recreated_slot};
 use crate::publish::{KafkaCluster, PublishError};
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
-use crate::source::stored::{Chronology, widen};
+use crate::source::stored::{Chronology, TransactionIds, widen};
 use crate::status::State;
 
 /// The other logical slots of the database, without the copies for backups. A slot's `catalog_xmin` is a transaction
@@ -109,7 +109,7 @@ impl<'a> Holds<'a> {
     /// Keeps the rows that the running connector's mark does not cover. Call it after [`Self::add_letters`], so that a
     /// letter which that has missed is missed here too.
     pub(super) async fn add_unproven_rows(&mut self, client: &Client) -> Result<(), HoldError> {
-        let Some(mark) = self.checked_mark(client).await? else {
+        let Some(mark) = &self.checked_mark(client).await? else {
             self.require("false");
             return Ok(());
         };
@@ -150,8 +150,43 @@ impl<'a> Holds<'a> {
         Ok(())
     }
 
+    /// Keeps the rows that were published less than `retention` ago. `mark` was read before the rule's coverage, so a
+    /// recovery in between cannot attach one server's transaction ids to another's mark.
+    pub(super) async fn add_recently_published(
+        &mut self,
+        mark: Option<Mark>,
+        retention: Duration,
+    ) -> Result<(), PruneError> {
+        let now = "select ceil(1000 * extract(epoch from clock_timestamp()))::int8";
+        let now_ms = self.control.client().query_one(now, &[]).await?.try_get(0)?;
+        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+        let xid = self.first_uncovered_transaction().await?;
+        let progress = self.config.status.progress();
+        let mut bound = None;
+        if let Some(Mark { since, .. }) = mark {
+            progress.mark().update(since, |mark| bound = mark.published.advance(now_ms, xid, retention_ms));
+            progress.gap().request_commit();
+        }
+        self.require(&bound.map_or("false".to_owned(), precedes));
+        Ok(())
+    }
+
+    /// A slot has caught up with the coverage's horizon, but a poller may still have earlier rows to publish.
+    async fn first_uncovered_transaction(&self) -> Result<i64, PruneError> {
+        let mut first = self.rule.coverage.horizon();
+        if self.rule.is_polled {
+            first = first.min(Coverage::present(self.control).await?.horizon());
+            let ids = TransactionIds::Xmin { next: first.cast_unsigned() };
+            let is_waiting = format!("{} and not {}", precedes(first), self.rule.coverage.condition());
+            for row in self.select(&format!("min({})", ids.value()), &is_waiting).await? {
+                first = first.min(row.try_get::<_, Option<i64>>(0)?.unwrap_or(first));
+            }
+        }
+        Ok(first)
+    }
+
     /// SQL: whether a row was written since the mark. If an earlier row may have been updated, the time decides too.
-    async fn follows(&self, mark: Mark) -> Result<String, PruneError> {
+    async fn follows(&self, mark: &Mark) -> Result<String, PruneError> {
         let precedes = precedes(mark.since);
         let facts = self.read_earlier_rows(&precedes, mark.earlier).await?;
         let baseline = match facts.valid_baseline() {
@@ -251,7 +286,7 @@ impl<'a> Holds<'a> {
 
     /// Keeps the rows that a table had when it joined the publication or the outbox. Returns whether any table has joined
     /// since the mark.
-    async fn add_joined_rows(&mut self, mark: Mark) -> Result<bool, HoldError> {
+    async fn add_joined_rows(&mut self, mark: &Mark) -> Result<bool, HoldError> {
         let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await;
         let changed = changed.and_then(|row| row.map(|row| row.try_get(0)).transpose()).map_err(PruneError::from)?;
         let next = self.control.next_transaction().await?;
@@ -282,7 +317,7 @@ impl<'a> Holds<'a> {
     }
 
     /// The tables and transactions since the mark that `query` finds among the tables that hold rows.
-    async fn changes(&self, query: &str, mark: Mark) -> Result<Vec<(u32, i64)>, PruneError> {
+    async fn changes(&self, query: &str, mark: &Mark) -> Result<Vec<(u32, i64)>, PruneError> {
         let rows = self.control.client().query(query, &[&self.leaves()]).await?;
         let next = self.control.next_transaction().await?;
         let change = |row: &tokio_postgres::Row| Ok((row.try_get(0)?, with_epoch(row.try_get(1)?, next)));

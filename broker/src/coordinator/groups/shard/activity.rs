@@ -59,6 +59,12 @@ impl GroupShard {
     }
 }
 
+/// The time at which to judge the groups' activity. No group can be active while the broker is down, so after a start
+/// every group counts as active until it has had the usual time to return.
+pub(crate) fn activity_time_ms(started_ms: i64, now_ms: i64) -> i64 {
+    if is_recent(started_ms, now_ms) { 0 } else { now_ms }
+}
+
 fn was_left_recently(group: &AnyGroup, now_ms: i64) -> bool {
     match group.retention() {
         Some(Retention::SinceEmpty(Some(since_ms)) | Retention::SinceCommitAndEmpty(since_ms)) => {

@@ -24,7 +24,7 @@ impl Segments {
             // A segment without timestamps never keeps a later one from expiring.
             let is_ageless = segment.max_timestamp < 0;
             let is_old = |written_ms: i64| now_ms.saturating_sub(written_ms) > config.retention_ms;
-            let expired = config.retention_ms >= 0 && self.last_written_ms(segment).is_some_and(is_old);
+            let expired = config.retention_ms >= 0 && self.retention_start_ms(segment, config).is_some_and(is_old);
             let surplus = excess > 0 && excess >= segment.size;
             if next > high_watermark || !(expired || surplus || is_ageless) {
                 break;
@@ -37,11 +37,16 @@ impl Segments {
         start
     }
 
-    /// A segment's largest timestamp or, as in Kafka, its file's modification time if its batches have none.
-    fn last_written_ms(&self, segment: &Segment) -> Option<i64> {
-        if segment.max_timestamp >= 0 {
+    /// The time at which a segment's retention begins. As in Kafka, it is the largest timestamp, or the file's modification
+    /// time if the batches have none. With `log.retention.basis=append`, it is the later of the two.
+    pub(crate) fn retention_start_ms(&self, segment: &Segment, config: &LogConfig) -> Option<i64> {
+        if segment.max_timestamp >= 0 && !config.retains_from_append {
             return Some(segment.max_timestamp);
         }
+        Some(self.modified_ms(segment)?.max(segment.max_timestamp))
+    }
+
+    fn modified_ms(&self, segment: &Segment) -> Option<i64> {
         let modified = self.files.disk().modified(&self.files.path(segment.base_offset, FileKind::Log)).ok()??;
         i64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
     }
