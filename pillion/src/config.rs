@@ -11,6 +11,7 @@
 mod address;
 mod connectors;
 mod debezium;
+pub(crate) mod defaults;
 mod duration;
 mod effective;
 mod file;

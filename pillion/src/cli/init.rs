@@ -12,13 +12,14 @@ pub(super) const SCHEMA: &str = "pillion";
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
+defaults = "0.4"            # use the defaults of this release, also after an upgrade
 on.error = "dead-letter"    # set aside a row that cannot be published, and continue
 on.failure = "pause"        # retry a failed connector, while everything else keeps running
 on.gap = "recover"          # after a failover, publish the missed rows from the outbox
-outbox.retention.ms = "7d"  # delete published rows at this age
+outbox.retention.ms = "7d"  # delete rows this long after they were published
 
-# For backups, uncomment this line and name a directory on another disk, or s3://bucket/prefix.
-# backup = { url = "/mnt/backups/pillion", restore = "if-empty" }
+# For backups, uncomment this line. Give each deployment its own BACKUP_URL: a directory on another disk, or s3://bucket/prefix.
+# backup = { url = "${env:BACKUP_URL}", restore = "if-empty" }
 
 # A connector publishes a service's outbox. A subscription delivers events to it; remove it if the service takes none.
 "#;

@@ -20,13 +20,15 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties;
 use super::redaction::{self, Secrets};
-use super::{connectors, security, subscriptions, values};
+use super::{connectors, defaults, security, subscriptions, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// Nobody said anything.
     Default,
+    /// The setting `defaults`.
+    NewerDefaults,
     /// This file.
     File(PathBuf),
     /// A key of a Debezium file, which may have another name than pillion's.
@@ -46,6 +48,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
+            Self::NewerDefaults => write!(f, "{}={}", defaults::KEY, defaults::NEWEST),
             Self::File(path) => write!(f, "{}", path.display()),
             Self::Debezium { key, .. } if key.is_empty() => f.write_str("Debezium's default"),
             Self::Debezium { path, key } => write!(f, "{}: {}", path.display(), redaction::without_salt(key)),
@@ -349,6 +352,7 @@ impl Layers {
         let mut said = Said { has_secured_controller: self.kafka.roles.has_secured_controller(), ..self.said.clone() };
         let warning = security::assign_shared_keys(&mut said);
         said.plain.extend(self.selected.clone());
+        defaults::apply(&mut said);
         (said, warning)
     }
 
@@ -358,6 +362,7 @@ impl Layers {
         let (said, warning) = self.assigned();
         self.warnings.extend(self.converter_warnings());
         self.problems.extend(self.unusable.into_values());
+        self.problems.extend(defaults::problem(&said));
         self.warnings.extend(warning);
         (said, self.problems, self.warnings)
     }

@@ -12,7 +12,22 @@ const PAGE: &str = include_str!("page.md");
 
 /// The whole page.
 pub(super) fn document() -> String {
-    PAGE.lines().map(|line| if line.starts_with('@') { table(line) } else { format!("{line}\n") }).collect()
+    let expand = |line: &str| match line {
+        "@defaults" => newer_defaults(),
+        _ if line.starts_with('@') => table(line),
+        _ => format!("{line}\n"),
+    };
+    PAGE.lines().map(expand).collect()
+}
+
+fn newer_defaults() -> String {
+    let mut table = "| Key | Without the line | With the line | Effect |\n|-|-|-|-|\n".to_owned();
+    for newer in config::defaults::NEWER_DEFAULTS {
+        let setting = settings().find(|(_, setting)| setting.name == newer.key);
+        let original = setting.and_then(|(_, setting)| setting.default_value()).unwrap_or_default();
+        table += &format!("| `{}` | `{original}` | {} | {} |\n", newer.key, newer.documented_value(), newer.effect);
+    }
+    table
 }
 
 /// Every setting, with its section.

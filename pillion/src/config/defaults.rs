@@ -1,0 +1,133 @@
+//! `defaults = "0.4"`: one line chooses the newer defaults, so that a file without it keeps its meaning.
+//!
+//! Each of them is an ordinary setting, which the line supplies unless a file, a variable or a flag has set it.
+
+use super::layers::{Origin, Said, Setting};
+
+pub(super) const KEY: &str = "defaults";
+/// The value that `pillion init` writes.
+pub(crate) const NEWEST: &str = "0.4";
+/// The defaults of all releases up to this one.
+pub(super) const ORIGINAL: &str = "0.3";
+
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+
+/// A default that differs in [`NEWEST`].
+pub(crate) struct NewerDefault {
+    pub(crate) key: &'static str,
+    value: Value,
+    /// The effect, for the manual.
+    pub(crate) effect: &'static str,
+}
+
+enum Value {
+    /// The value of a top-level key.
+    Fixed(&'static str),
+    /// In each subscription, a time that exceeds every outbox's retention.
+    BeyondOutboxRetention,
+}
+
+pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
+    NewerDefault {
+        key: "log.retention.basis",
+        value: Value::Fixed("append"),
+        effect: "A record stays in its topic for the whole retention time, even if its timestamp is old.",
+    },
+    NewerDefault {
+        key: "outbox.retention.basis",
+        value: Value::Fixed("publication"),
+        effect: "A row stays in the outbox for the whole retention time, however long it waited to be published.",
+    },
+    NewerDefault {
+        key: "deduplicate.retention.ms",
+        value: Value::BeyondOutboxRetention,
+        effect: "A subscription recognizes the events of a topic that is rebuilt from the outbox.",
+    },
+];
+
+impl NewerDefault {
+    /// Its value in Markdown.
+    pub(crate) fn documented_value(&self) -> String {
+        match self.value {
+            Value::Fixed(value) => format!("`{value}`"),
+            Value::BeyondOutboxRetention => {
+                "three times the longest `outbox.retention.ms`, and at least 21 days".to_owned()
+            }
+        }
+    }
+}
+
+/// The problem with a value that this release does not know.
+pub(super) fn problem(said: &Said) -> Option<String> {
+    let Setting { value, origin } = said.plain.get(KEY)?;
+    let is_known = [ORIGINAL, NEWEST].contains(&value.trim());
+    (!is_known)
+        .then(|| format!("{KEY} ({origin}): expected {ORIGINAL} or {NEWEST}; a later value needs a later pillion"))
+}
+
+/// Adds the newer defaults if they are chosen.
+pub(super) fn apply(said: &mut Said) {
+    if said.plain.get(KEY).is_none_or(|setting| setting.value.trim() != NEWEST) {
+        return;
+    }
+    let setting = |value: String| Setting { value, origin: Origin::NewerDefaults };
+    for NewerDefault { key, value, .. } in NEWER_DEFAULTS {
+        match value {
+            Value::Fixed(value) => {
+                said.plain.entry(key).or_insert_with(|| setting((*value).to_owned()));
+            }
+            Value::BeyondOutboxRetention => {
+                let time_ms = beyond_outbox_retention_ms(said);
+                for subscription in said.subscriptions.values_mut() {
+                    subscription.entry(key).or_insert_with(|| setting(time_ms.to_string()));
+                }
+            }
+        }
+    }
+}
+
+/// An update or a dump restarts a row's retention, so the row may stay for more than twice that time. The lower limit covers
+/// the outboxes of other processes, and the upper one keeps the result a valid setting.
+fn beyond_outbox_retention_ms(said: &Said) -> u64 {
+    let connectors = said.named.values().chain([&said.plain]);
+    let retentions = connectors.filter_map(|it| it.get("outbox.retention.ms")?.value.trim().parse::<u64>().ok());
+    3 * retentions.max().unwrap_or(0).clamp(WEEK_MS, 1500 * WEEK_MS)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::{Layers, effective};
+
+    /// The value and the origin that `pillion config` shows.
+    fn shown(lines: &str, key: &str) -> String {
+        let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+        let subscription = "[subscription.a]\npostgres.url = 'postgresql://a@localhost/a'\ntopics = 't'";
+        std::fs::write(&file, format!("{lines}\n{subscription}")).unwrap();
+        let mut layers = Layers::default();
+        layers.add_file(file.path());
+        let text = match effective(layers).map(|all| all.into_iter().find(|it| it.key.ends_with(key)).unwrap()) {
+            Ok(setting) => format!("{} from {}", setting.value.unwrap(), setting.origin),
+            Err(error) => error.to_string(),
+        };
+        text.replace(&file.path().display().to_string(), "the file")
+    }
+
+    #[test]
+    fn the_line_supplies_only_the_values_that_nothing_else_sets() {
+        let basis = "log.retention.basis";
+        let ids = "deduplicate.retention.ms";
+        for (lines, key, expected) in [
+            ("", basis, "timestamp from default"),
+            ("defaults = '0.3'", basis, "timestamp from default"),
+            ("defaults = '0.4'", basis, "append from defaults=0.4"),
+            ("defaults = 0.4", "outbox.retention.basis", "publication from defaults=0.4"),
+            ("defaults = '0.4'\nlog.retention.basis = 'timestamp'", basis, "timestamp from the file"),
+            ("", ids, "604800000 from default"),
+            ("defaults = '0.4'", ids, "1814400000 from defaults=0.4"),
+            ("defaults = '0.4'\noutbox.retention.ms = '30d'", ids, "7776000000 from defaults=0.4"),
+        ] {
+            assert_eq!(shown(lines, key), expected, "{lines}");
+        }
+        assert!(shown("defaults = '0.5'", basis).contains("expected 0.3 or 0.4"));
+    }
+}
