@@ -71,13 +71,14 @@ pub(super) fn create_table(table: &TableName) -> String {
         "BEGIN
   IF to_regclass({name}) IS NULL THEN
     CREATE TABLE {table} (
-      id                 uuid         NOT NULL,
+      id                 uuid         NOT NULL DEFAULT gen_random_uuid(),
       aggregatetype      varchar(255) NOT NULL,  -- selects the topic: outbox.event.<aggregatetype>
       aggregateid        varchar(255) NOT NULL,  -- the record key: events with the same key stay in order
       type               varchar(255) NOT NULL,  -- sent as the header `type`
       payload            jsonb,                  -- the record value; NULL is a tombstone
       tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
       created_at         timestamptz  NOT NULL DEFAULT clock_timestamp(),
+      seq                bigint       GENERATED ALWAYS AS IDENTITY,  -- the order in which a recovery publishes the rows
       PRIMARY KEY (id, created_at)
     ) PARTITION BY RANGE (created_at);
     CREATE TABLE {rest} PARTITION OF {table} DEFAULT;{trace_default}

@@ -25,13 +25,14 @@ pub(super) fn create_table(table: &TableName) -> String {
         "BEGIN
   IF to_regclass({name}) IS NULL THEN
     CREATE TABLE {table} (
-      id                 uuid         PRIMARY KEY,
+      id                 uuid         PRIMARY KEY DEFAULT gen_random_uuid(),
       aggregatetype      varchar(255) NOT NULL,  -- selects the topic: outbox.event.<aggregatetype>
       aggregateid        varchar(255) NOT NULL,  -- the record key: events with the same key stay in order
       type               varchar(255) NOT NULL,  -- sent as the header `type`
       payload            jsonb,                  -- the record value; NULL is a tombstone
       tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
-      created_at         timestamptz  NOT NULL DEFAULT clock_timestamp()  -- for pruning and recovery; not part of the event
+      created_at         timestamptz  NOT NULL DEFAULT clock_timestamp(),  -- for pruning and recovery; not part of the event
+      seq                bigint       GENERATED ALWAYS AS IDENTITY  -- the order in which a recovery publishes the rows
     );{trace_default}
   END IF;
 END",

@@ -109,7 +109,7 @@ impl Comparison {
     pub(super) async fn of(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Self> {
         let (config, bound) = (attempt.config, diagnosis.assessment.bound);
         let router = config.new_router().map_err(RecoveryError::refused)?;
-        outbox.select(&bound).await?;
+        outbox.select(&diagnosis.assessment).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::Attempt;
-use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS};
+use super::assessment::Assessment;
+use super::bound::{CLOCK_MARGIN_MS, DAY_MS};
 use super::error::{RecoveryError, Result};
 use crate::catalog::PUBLICATION_CHANGE;
 use crate::config::ConnectorConfig;
@@ -152,7 +153,12 @@ impl<'a> Outbox<'a> {
     }
 
     /// Selects the candidates. The server scans each table once, and keeps the sorted result for every pass.
-    pub(super) async fn select(&self, bound: &Bound) -> Result<()> {
+    pub(super) async fn select(&self, assessment: &Assessment) -> Result<()> {
+        let bound = assessment.bound;
+        let mut orders = Vec::new();
+        for table in 0..self.tables.len() {
+            orders.push(self.order(table, assessment).await?);
+        }
         let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 3;
         let ids = TransactionIds::Xmin { next: self.next_xid };
         let of_table = |(index, table): (usize, &Table)| {
@@ -173,8 +179,8 @@ impl<'a> Outbox<'a> {
             // A union needs equal types, but converting to text before the sort is slow.
             let values = if self.tables.len() == 1 { table.columns(&leading) } else { texts(table, &leading, width) };
             format!(
-                "SELECT {values}, {} AS place, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
-                self.place(index),
+                "SELECT {values}, {}, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
+                orders[index],
                 ids.value(),
                 table.quoted(),
                 table.filter,
@@ -182,7 +188,7 @@ impl<'a> Outbox<'a> {
         };
         let rows = Vec::from_iter(self.tables.iter().enumerate().map(of_table)).join(" UNION ALL ");
         let columns = Vec::from_iter((0..width).map(|index| format!("c{index}"))).join(", ");
-        let order = "place NULLS FIRST, writer, command, leaf, tuple";
+        let order = "place NULLS FIRST, number, writer, command, leaf, tuple";
         let query = format!("SELECT {columns} FROM ({rows}) candidates ({columns}) ORDER BY {order}");
         Ok(self
             .client
@@ -211,12 +217,44 @@ impl<'a> Outbox<'a> {
         self.chronologies[table].insert_time().map_or("NULL::timestamptz".to_owned(), |it| it.quoted())
     }
 
-    /// SQL for the value that orders a table's rows.
-    fn place(&self, table: usize) -> String {
-        match self.chronologies[table].sequence() {
-            Some(sequence) if self.tables.len() == 1 => sequence.quoted(),
-            _ => self.time(table),
+    /// SQL for the columns `place` and `number`, which order a table's rows in that precedence.
+    async fn order(&self, table: usize, assessment: &Assessment) -> Result<String> {
+        let time = self.time(table);
+        let chronology = &self.chronologies[table];
+        let sequence = if self.tables.len() == 1 { chronology.sequence() } else { chronology.identity() };
+        let by_time = format!("{time} AS place, NULL::int8 AS number");
+        let Some(sequence) = sequence.map(|it| it.quoted()) else { return Ok(by_time) };
+        let was_copied = assessment.bound.xid.is_none();
+        if was_copied
+            && chronology.has_exact_times()
+            && self.has_restarted(table, &sequence, &assessment.witnesses).await?
+        {
+            Ok(by_time)
+        } else if self.tables.len() == 1 {
+            Ok(format!("{sequence} AS place, 0 AS number"))
+        } else if self.has_exact_times() {
+            // Only times compare across tables. The running maximum keeps each table's own rows in their sequence.
+            Ok(format!("max({time}) OVER (ORDER BY {sequence}) AS place, {sequence} AS number"))
+        } else {
+            Ok(by_time)
         }
+    }
+
+    /// Whether a sequence has started again after the table's witness. Logical replication copies rows but no sequences.
+    async fn has_restarted(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
+        let Some((_, witness)) = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table)) else {
+            return Ok(false);
+        };
+        let query = format!(
+            "select from {name} where {time} between {committed} and clock_timestamp() and {id} <> {witness}
+               and {sequence} <= (select min({sequence}) from {name} where {id} = {witness}) limit 1",
+            name = self.tables[table].quoted(),
+            time = self.time(table),
+            committed = timestamp(witness.time_ms + 1),
+            id = identifier(&self.config.router.event_id),
+            witness = literal(&witness.id),
+        );
+        Ok(self.client.query_opt(&query, &[]).await?.is_some())
     }
 }
 

@@ -17,7 +17,8 @@ const COLUMNS: &str = "select attname::text, atttypid = 'timestamptz'::regtype, 
         pg_get_expr(adbin, adrelid),
         exists (select from pg_depend d join pg_sequence on seqrelid = d.objid
             where d.classid = c.tableoid and d.refclassid = c.tableoid and d.refobjid = c.oid and d.refobjsubid = attnum
-              and seqcache = 1 and seqincrement = 1)
+              and seqcache = 1 and seqincrement = 1),
+        attidentity <> ''
     from pg_attribute join pg_class c on c.oid = attrelid join pg_namespace n on n.oid = c.relnamespace
     left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
     where n.nspname = $1 and c.relname = $2 and attnum > 0 and not attisdropped order by attnum";
@@ -56,6 +57,8 @@ enum Kind {
     TimeWithoutZone,
     /// A sequence numbers the rows in the order of their insertion.
     Sequence,
+    /// The same, in a column that is not meant to be set.
+    Identity,
     Other,
 }
 
@@ -77,7 +80,7 @@ impl Chronology {
             } else if row.try_get(2)? {
                 Kind::TimeWithoutZone
             } else if row.try_get(4)? {
-                Kind::Sequence
+                if row.try_get(5)? { Kind::Identity } else { Kind::Sequence }
             } else {
                 Kind::Other
             };
@@ -103,10 +106,15 @@ impl Chronology {
         self.insert_time().is_some_and(Column::is_exact)
     }
 
+    /// The identity column. It is the best evidence of the order, because a service can override a time's default.
+    pub(crate) fn identity(&self) -> Option<&Column> {
+        self.columns.iter().find(|column| column.kind == Kind::Identity)
+    }
+
     /// The column that orders the table's rows better than their times do.
     pub(crate) fn sequence(&self) -> Option<&Column> {
-        if self.has_exact_times() {
-            return None;
+        if self.identity().is_some() || self.has_exact_times() {
+            return self.identity();
         }
         self.columns.iter().find(|column| column.kind == Kind::Sequence)
     }

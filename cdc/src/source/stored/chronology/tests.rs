@@ -42,6 +42,7 @@ async fn rows_are_ordered_by_the_most_reliable_column() -> Result<()> {
     let client = Client::new(server.connect().await?);
     for (columns, expected, is_exact) in [
         ("created_at timestamptz default clock_timestamp(), n serial", Some("created_at"), true),
+        ("created_at timestamptz default clock_timestamp(), n int generated always as identity", Some("n"), true),
         ("created_at timestamptz default now(), n serial", Some("n"), true),
         ("created_at timestamptz, at timestamptz default clock_timestamp()", Some("at"), true),
         ("at timestamptz default now(), created_at timestamptz", Some("created_at"), false),
