@@ -60,6 +60,7 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
             continue;
         }
         let backup_age = margin();
+        let sessions = status.snapshot().sessions;
         let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(config, others, backup_age))).await;
         let problem = match outcome {
             Ok(Ok(report)) => {
@@ -81,13 +82,16 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
         }
         let next = Instant::now()
             + if problem.is_none() { interval } else { backoff.next_delay(interval, interval.min(RETRY_MAX)) };
+        let has_problem = problem.is_some();
         set_prune_error(status, problem);
-        while backup_age.is_none() && margin().is_none() && Instant::now() < next {
-            sleep(INTERVAL_MIN).await;
-        }
-        // The first backup ends the wait.
-        if backup_age.is_some() {
-            sleep_until(next).await;
+        // The first backup may end a problem, and so may a new session, which follows every outage and recovery.
+        let has_changed =
+            || backup_age.is_none() && margin().is_some() || has_problem && status.snapshot().sessions != sessions;
+        while Instant::now() < next {
+            sleep_until(next.min(Instant::now() + INTERVAL_MIN)).await;
+            if has_changed() {
+                break;
+            }
         }
     }
 }

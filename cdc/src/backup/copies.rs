@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{SlotState, slot_made_at, slot_state};
+use crate::progress::copy_name::{parse, prefix};
 use crate::status::{SlotSession, State};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The part of PostgreSQL's 63 bytes that `_backup_`, a history and the largest number leave for the slot's name.
-const SLOT_BYTES_MAX: usize = 26;
 
 /// A copy, as a backup's manifest stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,21 +150,6 @@ pub fn slot_of_progress_topic(topic: &str) -> Option<&str> {
 /// Whether `name` names a copy of `slot`.
 pub fn is_copy_of(slot: &str, name: &str) -> bool {
     parse(slot, name).is_some()
-}
-
-/// The history and the number in `name`, if it names a copy of `slot`.
-pub(super) fn parse<'a>(slot: &str, name: &'a str) -> Option<(&'a str, u64)> {
-    let (history, number) = name.strip_prefix(&prefix(slot))?.split_once('_')?;
-    let is_history = history.len() == 8 && history.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_history.then_some((history, number.parse().ok()?))
-}
-
-fn prefix(slot: &str) -> String {
-    if slot.len() <= SLOT_BYTES_MAX {
-        return format!("{slot}_backup_");
-    }
-    let hash = Md5::digest(slot);
-    format!("{slot:.17}_{:08x}_backup_", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
 }
 
 fn session(config: &ConnectorConfig) -> Option<SlotSession> {

@@ -77,7 +77,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     let progress = restored_progress(config, &server.system_id).await?;
     let (own, foreign): (Vec<_>, Vec<_>) = copies
         .iter()
-        .filter(|copy| copy.slot == config.slot && copies::parse(&config.slot, &copy.name).is_some())
+        .filter(|copy| copy.slot == config.slot && copies::is_copy_of(&config.slot, &copy.name))
         .partition(|copy| copy.system_id == server.system_id);
     let copy = find_copy(&control, &own).await?;
     let other_server = |reason: String| match config.adopt_slot || config.accept_timeline {

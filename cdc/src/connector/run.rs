@@ -299,10 +299,11 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         if let ReplicationError::NotReady(failures) = error {
             return Err(ConnectorError::Checks(failures));
         }
-        if matches!(error, ReplicationError::Refused { .. }) {
+        let is_refused = matches!(error, ReplicationError::Refused { .. } | ReplicationError::Unreadable(_));
+        if is_refused {
             self.refused_sessions += 1;
         }
-        let may_pass = error.is_retryable() || matches!(error, ReplicationError::Refused { .. });
+        let may_pass = error.is_retryable() || is_refused;
         if !may_pass || self.refused_sessions >= REFUSED_SESSIONS_MAX {
             return Err(ConnectorError::Postgres(error.into()));
         }

@@ -85,16 +85,21 @@ pub(crate) fn set_mark(
     }
     // Without these settings, a gap fails the start.
     let is_continuous = !(config.adopt_slot || config.accept_timeline) || stored == Some(published);
-    let mut tables = Vec::from_iter(config.tables.iter().map(ToString::to_string));
-    tables.sort_unstable();
-    let digest = Md5::digest([config.publication.clone(), tables.join("\0")].join("\0"));
-    let scope = u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]);
+    let scope = mark_scope(config);
     if !is_continuous || shared.get().is_none_or(|mark| mark.scope != scope) {
         let source = &config.source_options;
         let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
         let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
         shared.set(Some(Mark { since: server.slot.first_transaction, covers_all, scope, ..Mark::default() }));
     }
+}
+
+/// A hash of the settings that select the rows.
+pub(crate) fn mark_scope(config: &ConnectorConfig) -> u32 {
+    let mut tables = Vec::from_iter(config.tables.iter().map(ToString::to_string));
+    tables.sort_unstable();
+    let digest = Md5::digest([config.publication.clone(), tables.join("\0")].join("\0"));
+    u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
 }
 
 /// Checks that the stored progress was written with the same `capture`: the two kinds count rows differently.

@@ -124,6 +124,19 @@ impl SharedGap {
         gap.skipped_ms.extend(since_ms.map(|since_ms| since_ms..time_ms));
     }
 
+    /// Removes the reports of tables that joined the publication, if a recovery from `since_ms` publishes their rows.
+    pub(super) fn fill_joins(&self, since_ms: i64) {
+        let mut state = self.0.lock();
+        let Some(gap) = &mut state.gap else { return };
+        let has_other_skips = gap.causes.iter().any(|cause| matches!(cause, GapCause::Skip(_)));
+        if has_other_skips || gap.skipped_ms.iter().any(|period| period.start < since_ms) {
+            return;
+        }
+        gap.causes.retain(|cause| !matches!(cause, GapCause::Join(_)));
+        gap.skipped_ms.clear();
+        state.gap.take_if(|gap| gap.causes.is_empty());
+    }
+
     /// Takes the gap that the database has, unless this process knows one.
     pub(crate) fn resume_from_database(&self, stored: Option<Gap>) {
         let mut state = self.0.lock();

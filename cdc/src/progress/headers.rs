@@ -10,7 +10,7 @@ use super::Progress;
 use super::anchor::{self, Anchor, SharedAnchor, Witnesses};
 use super::gap::{self, GapCause, SharedGap};
 use super::keys::{self, KeyedTables};
-use super::mark::{self, SharedMark};
+use super::mark::{self, Mark, SharedMark};
 
 /// The values for a running connector's next progress record.
 #[derive(Debug, Default)]
@@ -27,10 +27,16 @@ pub(crate) struct Recovering {
     pub(crate) anchor: Anchor,
     /// The description of its doubts and risks, if it has any.
     pub(crate) report: Option<String>,
+    /// Every row that was written since this time has been compared. It is 0 if all rows have been.
+    pub(crate) compared_from_ms: i64,
+    /// [`Mark::scope`].
+    pub(crate) scope: u32,
     /// The new slot streams this transaction and all later ones.
     pub(crate) next_xid: i64,
     /// Whether a row may remain unpublished, so that pruning must keep the present rows.
     pub(crate) may_skip_rows: bool,
+    /// Whether the publication was changed or recreated during the gap.
+    pub(crate) has_changed_publication: bool,
     /// Whether the earlier transaction ids and positions mean nothing on this server.
     pub(crate) has_new_history: bool,
 }
@@ -77,11 +83,25 @@ impl ProgressHeaders {
 
     /// A recovery begins to publish.
     pub(crate) fn recovering(&self, recovery: Recovering) {
+        if !recovery.may_skip_rows {
+            self.gap.fill_joins(recovery.compared_from_ms);
+        }
+        if recovery.compared_from_ms == 0 && self.mark.get().is_none() {
+            // An empty broker gets every row, so pruning need not keep any.
+            self.mark.set(Some(Mark {
+                since: recovery.next_xid,
+                covers_all: true,
+                scope: recovery.scope,
+                ..Mark::default()
+            }));
+        }
         if let Some(report) = recovery.report {
             self.gap.accept_since(GapCause::Recovery(report), None);
         }
         if recovery.may_skip_rows {
             self.mark.restart(recovery.next_xid, 0);
+        } else if recovery.has_changed_publication && !self.gap.get().is_some_and(|gap| gap.has_skipped_rows()) {
+            self.mark.extend(recovery.next_xid);
         }
         if recovery.has_new_history {
             self.mark.rebase(recovery.next_xid);

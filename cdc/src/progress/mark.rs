@@ -113,6 +113,14 @@ impl SharedMark {
         self.0.lock().iter_mut().for_each(|mark| mark.has_joined = true);
     }
 
+    /// Moves a mark that covers every row to transaction `since`, after a recovery has published the rows in between. A
+    /// change of the publication during the gap then keeps no row.
+    pub(super) fn extend(&self, since: i64) {
+        if let Some(mark) = self.0.lock().as_mut().filter(|mark| mark.covers_all && !mark.has_joined) {
+            mark.since = since;
+        }
+    }
+
     /// Continues at transaction `since` on a server where the earlier transaction ids and positions mean nothing.
     pub(super) fn rebase(&self, since: i64) {
         if let Some(mark) = &mut *self.0.lock() {

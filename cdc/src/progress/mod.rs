@@ -9,6 +9,7 @@
 
 pub(crate) mod anchor;
 pub(crate) mod claim;
+pub(crate) mod copy_name;
 pub(crate) mod delta;
 pub(crate) mod gap;
 pub(crate) mod headers;

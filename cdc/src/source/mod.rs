@@ -195,6 +195,9 @@ pub(crate) enum ReplicationError {
         /// What to do, or nothing.
         hint: &'static str,
     },
+    /// A refusal that a new slot may cure. The text gives the cause and any fix.
+    #[error("{0}")]
+    Unreadable(String),
     /// Continuing could lose or repeat rows. The text gives the cause and the fix.
     #[error("{0}")]
     Halted(String),
@@ -216,6 +219,7 @@ impl ReplicationError {
 impl From<WalsenderError> for ReplicationError {
     fn from(error: WalsenderError) -> ReplicationError {
         match error {
+            _ if error.is_unreadable_slot() => ReplicationError::Unreadable(error.to_string()),
             WalsenderError::Lost(source) => ReplicationError::Lost(source),
             WalsenderError::SlotBusy { reason } => ReplicationError::SlotBusy { reason },
             WalsenderError::Refused { reason, hint, .. } => ReplicationError::Refused { reason, hint },

@@ -8,12 +8,14 @@ use clap::Args;
 use pillion_broker::internal::backup::Restore;
 use pillion_broker::{Broker, RunningBroker};
 use pillion_cdc::internal::recovery::{self, Plan};
+use pillion_cdc::internal::{Activity, activity};
 use pillion_cdc::{ConnectorConfig, Delivery};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::connectors::{Chosen, ConnectorsFlags};
 use super::process::{self, Kind};
+use super::status::condition::recorded;
 use super::text::{counted, escaped, write_json};
 use crate::backups::empty;
 use crate::backups::restored::Restored;
@@ -157,7 +159,7 @@ impl Arguments {
             }
         }
         match &plan {
-            None => writeln!(out, "connector {name}: it continues where the topics end, so there is no gap to fill")?,
+            None => writeln!(out, "connector {name}: {}", escaped(&self.without_plan(config).await))?,
             Some(_) if self.dry_run => {}
             Some(done) => {
                 let work =
@@ -169,6 +171,18 @@ impl Arguments {
             }
         }
         Ok(json!({ "connector": name, "dryRun": self.dry_run, "gap": plan }))
+    }
+
+    /// The report on a connector that a recovery cannot help. Its events may be stuck for another reason.
+    async fn without_plan(&self, config: &ConnectorConfig) -> String {
+        if !matches!(activity(config).await, Ok(Activity::Responsive | Activity::Connected)) {
+            let state = recorded(&self.connectors.process(), &config.postgres, &config.slot)
+                .unwrap_or_else(|| "is not publishing. Start it, or run `pillion doctor` if it has failed".to_owned());
+            return format!(
+                "it can continue where the topics end, so a recovery would change nothing. However, it {state}"
+            );
+        }
+        "it continues where the topics end, so there is no gap to fill".to_owned()
     }
 
     fn confirm(&self) -> Result<()> {

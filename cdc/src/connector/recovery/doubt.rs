@@ -55,6 +55,17 @@ pub enum Doubt {
     Moved(String, String),
 }
 
+impl Doubt {
+    /// Whether a row may stay in the table unpublished. The other doubts concern repeats, or events that have no row.
+    pub(super) fn may_skip_rows(&self) -> bool {
+        use Doubt::{BegunByPerson, Messages, Moved, NoProgress, NoWitness, OldBackup, RepeatedLoss, StaleBroker};
+        !matches!(
+            self,
+            BegunByPerson | Messages | Moved(..) | NoProgress | NoWitness | OldBackup | RepeatedLoss | StaleBroker
+        )
+    }
+}
+
 impl Serialize for Doubt {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)

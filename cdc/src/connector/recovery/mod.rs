@@ -20,6 +20,8 @@ mod diagnosis;
 mod doubt;
 mod error;
 mod outbox;
+mod probe;
+mod room;
 mod slot;
 mod source;
 mod tables;
@@ -97,6 +99,7 @@ pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
 /// Fills the gap, unless it has doubts beyond the `accepted` ones. `None` if there is no gap.
 pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
     Box::pin(async {
+        let _turn = room::take_turn(config).await;
         let attempt = Attempt::connect(config).await?;
         let outcome = attempt.lock_and_run(accepted).await;
         attempt.client.shutdown().await;
@@ -204,7 +207,10 @@ impl<'a> Attempt<'a> {
             anchor: diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor()),
             report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),
             next_xid: sample.next_xid.cast_signed(),
-            may_skip_rows: comparison.has_held_rows || !doubts.is_empty(),
+            may_skip_rows: comparison.has_held_rows || doubts.iter().any(Doubt::may_skip_rows),
+            compared_from_ms: diagnosis.assessment.bound.time_ms,
+            scope: super::start::mark_scope(config),
+            has_changed_publication: diagnosis.assessment.has_changed_publication,
             has_new_history: diagnosis.assessment.bound.xid.is_none()
                 || diagnosis.assessment.has_lost_commits
                 || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id),

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use super::Attempt;
 use super::error::{RecoveryError, Result};
+use super::{Attempt, probe, room};
 use crate::backoff::Backoff;
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{array, identifier, literal};
@@ -36,6 +36,8 @@ pub(super) enum Cause {
     Diverged,
     #[error("replication slot {0} does not exist or is invalidated")]
     Lost(String),
+    #[error("PostgreSQL cannot decode replication slot {slot}: {reason}")]
+    Unreadable { slot: String, reason: String },
     #[error("replication slot {0} is ahead of this cluster's topics")]
     Ahead(String),
 }
@@ -65,6 +67,10 @@ impl Cause {
             Err(StartError::Timeline { .. } | StartError::ServerBehind { .. }) => Self::Rewound,
             _ if !has_slot => Self::Lost(name.slot),
             Err(_) => Self::Ahead(name.slot),
+            Ok(_) if !becomes_free(attempt).await => return Ok(None),
+            Ok(_) if let Some(reason) = probe::decoding_error(attempt).await? => {
+                Self::Unreadable { slot: name.slot, reason }
+            }
             Ok(_) => match stored {
                 Some(stored) if has_diverged(attempt, server, stored, tables).await? => Self::Diverged,
                 _ => return Ok(None),
@@ -81,12 +87,7 @@ impl Cause {
 
 impl NewSlot {
     pub(super) async fn create(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<Self> {
-        let has_room = "select current_setting('max_replication_slots')::int - count(*) >= 2
-            from pg_replication_slots where slot_name <> $1";
-        if !control.client().query_one(has_room, &[&config.slot]).await?.try_get::<_, bool>(0)? {
-            let reason = "a recovery needs one free replication slot beside the connector's. Drop an unused slot, or raise max_replication_slots";
-            return Err(RecoveryError::Interrupted(reason.to_owned()));
-        }
+        room::require(attempt).await?;
         // The slot waits for every transaction that has written by now.
         let before = sample(control).await?;
         let (_, mut connection) = server::connect(control.url(), &config.slot).await?;

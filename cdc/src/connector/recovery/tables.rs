@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::error::{RecoveryError, Result};
 use super::slot::{self, Cause, NewSlot};
-use super::{Attempt, Doubt, Plan};
+use super::{Attempt, Doubt, Plan, probe};
 use crate::config::ConnectorConfig;
 use crate::connector::{run, start};
 use crate::postgres::server;
@@ -39,7 +39,7 @@ pub(super) async fn recover(
     attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>,
 ) -> Result<Option<Plan>> {
     let Some(plan) = plan(attempt).await? else { return Ok(None) };
-    if !has_slot(attempt).await? {
+    if !has_slot(attempt).await? || probe::decoding_error(attempt).await?.is_some() {
         let mut new = NewSlot::create(attempt).await?;
         slot::remove(attempt).await?;
         new.keep(attempt).await?;

@@ -12,6 +12,7 @@ use crate::connector::start::choices;
 use crate::preflight::CheckFailure;
 use crate::progress::Choices;
 use crate::publish::Cluster;
+use crate::source::ReplicationError;
 use crate::source::snapshot::SnapshotSource;
 use crate::status::State;
 
@@ -69,6 +70,7 @@ pub(in crate::connector) async fn run(
 fn is_gap(error: &ConnectorError) -> bool {
     match error {
         ConnectorError::Checks(failures) => failures.iter().all(CheckFailure::is_lost_slot),
+        ConnectorError::Postgres(cause) => matches!(cause.downcast_ref(), Some(ReplicationError::Unreadable(_))),
         error => matches!(error, ConnectorError::Start(_)),
     }
 }

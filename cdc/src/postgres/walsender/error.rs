@@ -25,6 +25,12 @@ pub(crate) enum WalsenderError {
 }
 
 impl WalsenderError {
+    /// Whether the server cannot decode the slot's WAL: an object or a file is missing, the data is corrupt or exceeds a
+    /// limit, or the slot is invalid. A refusal of the login or of a privilege says nothing about the slot.
+    pub(crate) fn is_unreadable_slot(&self) -> bool {
+        ["42704", "58P01", "55000", "54", "22", "0A", "XX"].iter().any(|class| self.sql_state().starts_with(class))
+    }
+
     /// The server's error code for a refusal; otherwise empty.
     pub(crate) fn sql_state(&self) -> &str {
         if let WalsenderError::Refused { state: Some(state), .. } = self { state.code() } else { "" }

@@ -14,6 +14,7 @@ pub(super) const COPY_BOTH: u8 = b'W';
 pub(super) const COPY_DATA: u8 = b'd';
 pub(super) const DATA_ROW: u8 = b'D';
 pub(super) const ERROR: u8 = b'E';
+const NOTICE: u8 = b'N';
 pub(super) const READY: u8 = b'Z';
 /// CopyDone and CommandComplete: how a server that shuts down ends a stream.
 const ENDS: [u8; 2] = *b"cC";
@@ -45,11 +46,13 @@ pub(super) enum Buffered {
 pub(super) struct FrameReader {
     socket: ReadHalf<Socket>,
     buffer: BytesMut,
+    /// See [`Walsender::refuse_lost_changes`](super::Walsender::refuse_lost_changes).
+    pub(super) refuses_lost_changes: bool,
 }
 
 impl FrameReader {
     pub(super) fn new(socket: ReadHalf<Socket>) -> FrameReader {
-        FrameReader { socket, buffer: BytesMut::new() }
+        FrameReader { socket, buffer: BytesMut::new(), refuses_lost_changes: false }
     }
 
     /// Waits for the next message outside of a stream.
@@ -77,6 +80,9 @@ impl FrameReader {
             }
             self.buffer.advance(HEADER_BYTES);
             let body = self.buffer.split_to(length).freeze();
+            if self.refuses_lost_changes && matches!(tag, ERROR | NOTICE) && reports_lost_changes(&body) {
+                return Err(of_server(&body, false));
+            }
             if !ASIDES.contains(&tag) {
                 return Ok(Buffered::Frame(Frame { tag, body }));
             }
@@ -121,15 +127,21 @@ impl Frame {
     /// What it means that this came where something else was waited for.
     pub(super) fn into_error(self) -> WalsenderError {
         match self.tag {
-            ERROR => of_server(&self.body),
+            ERROR => of_server(&self.body, true),
             tag if ENDS.contains(&tag) => WalsenderError::Lost("the server ended the stream".into()),
             tag => malformed(&format!("a message `{}`", tag.escape_ascii())),
         }
     }
 }
 
+/// Whether a WAL file is missing, or the server skips changes from a time when their publication did not exist. The code and
+/// the routine's name do not depend on the server's language.
+fn reports_lost_changes(fields: &[u8]) -> bool {
+    fields.split(|byte| *byte == 0).any(|field| matches!(field, b"C58P01" | b"RLoadPublications"))
+}
+
 /// ErrorResponse: `{ field:u8 text:cstring }`; its codes are in appendix A of PostgreSQL's documentation.
-fn of_server(fields: &[u8]) -> WalsenderError {
+fn of_server(fields: &[u8], may_retry: bool) -> WalsenderError {
     let fields = String::from_utf8_lossy(fields);
     let field = |name: char| fields.split('\0').find_map(|field| field.strip_prefix(name));
     let (message, state) = (field('M').unwrap_or_default(), field('C').unwrap_or_default());
@@ -140,7 +152,7 @@ fn of_server(fields: &[u8]) -> WalsenderError {
     let may_pass = ["57P01", "57P02", "57P03", "57P05", "53", "08", "58"].iter().any(|class| state.starts_with(class));
     match refusal::hint(&reason) {
         _ if state == "55006" => WalsenderError::SlotBusy { reason },
-        "" if may_pass => WalsenderError::Lost(reason.into()),
+        "" if may_pass && may_retry => WalsenderError::Lost(reason.into()),
         hint => {
             WalsenderError::Refused { reason, hint, state: Some(tokio_postgres::error::SqlState::from_code(state)) }
         }

@@ -117,6 +117,14 @@ impl Walsender {
         Ok(())
     }
 
+    /// Ends the stream with a refusal when the slot cannot deliver some changes, so that they can be recovered in order.
+    /// Otherwise a missing WAL file is retried, and PostgreSQL 18 skips changes without a publication with only a warning.
+    pub(crate) async fn refuse_lost_changes(&mut self) -> Result<(), WalsenderError> {
+        self.command("SET client_min_messages = warning").await?;
+        self.frames.refuses_lost_changes = true;
+        Ok(())
+    }
+
     /// Makes the stream end when the server, a standby, leaves `timeline`. `connection` is to the same server.
     pub(crate) fn guard_timeline(&mut self, connection: Walsender, timeline: u32) {
         self.guard = Some(Box::new(TimelineGuard { connection, timeline: timeline.to_string() }));

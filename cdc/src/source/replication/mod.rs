@@ -245,6 +245,9 @@ impl PostgresSource {
             self.stale_slot_cleaner = Some(Arc::new(AbortOnDropHandle::new(cleaner)));
         }
         in_time(walsender.use_charset(charset)).await?;
+        if self.config.kafka.recovers && !self.config.capture.is_enabled() {
+            in_time(walsender.refuse_lost_changes()).await?;
+        }
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
         let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: self.config.capture.is_enabled() };
         let stream = in_time(walsender.stream((slot, publication), position, decoding)).await?;

@@ -128,7 +128,7 @@ impl ReplicationSession for PostgresSession {
         }
         match self.stream.next().await.map_err(ReplicationError::from) {
             Ok(received) => Ok(self.noted(received)),
-            Err(error @ ReplicationError::Refused { .. }) => Err(error),
+            Err(error @ (ReplicationError::Refused { .. } | ReplicationError::Unreadable(_))) => Err(error),
             // The watchdog ends a session by closing its stream.
             Err(error) => Err(self.watchdog.failure().unwrap_or(error)),
         }

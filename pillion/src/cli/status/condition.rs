@@ -64,7 +64,7 @@ pub(in crate::cli) async fn of_subscription(config: &SubscriptionConfig, process
 }
 
 /// The failure in the data directory. It shows its age, because another process may have taken over since.
-pub(super) fn recorded(process: &Process, database: &PostgresUrl, object: &str) -> Option<String> {
+pub(in crate::cli) fn recorded(process: &Process, database: &PostgresUrl, object: &str) -> Option<String> {
     let (cause, age) = failures::cause(&process.data_directory, database, object)?;
     Some(format!("{cause} (recorded {} ago)", duration::text(age)))
 }

@@ -1,0 +1,76 @@
+//! Provides the spare replication slot that a recovery needs. All connectors of a server share one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::Attempt;
+use super::error::{RecoveryError, Result};
+use crate::config::ConnectorConfig;
+use crate::preflight::slot_state;
+use crate::progress::copy_name;
+
+/// After this time, a recovery no longer waits for another, which may be stuck.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+/// The previous recovery's temporary slot outlives its connection by a moment.
+const RELEASE_TIME: Duration = Duration::from_millis(500);
+
+/// It has one entry for each configured server.
+static TURNS: parking_lot::Mutex<BTreeMap<String, Arc<Mutex<()>>>> = parking_lot::Mutex::new(BTreeMap::new());
+
+/// Waits for this process's other recoveries on the same server. They would take each other's slots, and start again.
+pub(super) async fn take_turn(config: &ConnectorConfig) -> Option<OwnedMutexGuard<()>> {
+    let server = format!("{}:{}", config.postgres.host(), config.postgres.port());
+    let turn = Arc::clone(TURNS.lock().entry(server).or_default());
+    tokio::time::timeout(TURN_TIMEOUT, turn.lock_owned()).await.ok()
+}
+
+/// Fails unless one slot is free beside the connector's. It first drops the backups' copies that are in the way.
+pub(super) async fn require(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
+    if has_room(attempt).await? {
+        return Ok(());
+    }
+    tokio::time::sleep(RELEASE_TIME).await;
+    for name in expendable_copies(attempt).await? {
+        if has_room(attempt).await? {
+            break;
+        }
+        let statement =
+            "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
+        control.client().query(statement, &[&name]).await?;
+        tracing::info!(copy = name, slot = config.slot, "dropped a backup's copy to make room for the recovery");
+    }
+    if has_room(attempt).await? {
+        return Ok(());
+    }
+    let reason = "a recovery needs one free replication slot beside the connector's. Drop an unused slot, or raise max_replication_slots";
+    Err(RecoveryError::Interrupted(reason.to_owned()))
+}
+
+/// The invalidated copies of all configured connectors, and then this connector's valid ones, which the recovery supersedes.
+async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Result<Vec<String>> {
+    let mut invalidated = Vec::new();
+    let mut superseded = Vec::new();
+    for row in control.client().query("select slot_name::text from pg_replication_slots where not active", &[]).await? {
+        let name: String = row.try_get(0)?;
+        let is_copy_of = |slot: &str| copy_name::parse(slot, &name).is_some();
+        let is_own = is_copy_of(&config.slot);
+        if !is_own && !config.kafka.configured.iter().any(|(slot, _)| is_copy_of(slot)) {
+            continue;
+        }
+        match slot_state(control, &name).await? {
+            Some(state) if state.is_lost() => invalidated.push(name),
+            Some(state) if is_own && state.database == config.postgres.database() => superseded.push(name),
+            _ => {}
+        }
+    }
+    Ok([invalidated, superseded].concat())
+}
+
+async fn has_room(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
+    let query = "select current_setting('max_replication_slots')::int - count(*) >= 2
+        from pg_replication_slots where slot_name <> $1";
+    Ok(control.client().query_one(query, &[&config.slot]).await?.try_get(0)?)
+}
