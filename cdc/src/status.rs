@@ -15,12 +15,14 @@ use crate::progress::headers::ProgressHeaders;
 pub(crate) mod contexts;
 mod flow;
 mod gap;
+mod lineage;
 mod schedule;
 mod stream;
 mod tables;
 
 pub use flow::{Flow, Obstacle, flow};
 pub use gap::{accepted_gap, dismiss_gap};
+pub(crate) use lineage::Lineage;
 pub use schedule::{ScheduleStatus, schedule_status, schedule_tables};
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use tables::TableCounters;
@@ -131,6 +133,7 @@ struct Shared {
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
     progress: ProgressHeaders,
+    lineage: lineage::SharedLineage,
     source: flow::SourcePosition,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
@@ -231,6 +234,10 @@ impl Status {
         &self.shared.progress
     }
 
+    pub(crate) fn lineage(&self) -> &lineage::SharedLineage {
+        &self.shared.lineage
+    }
+
     pub(crate) fn source(&self) -> &flow::SourcePosition {
         &self.shared.source
     }
@@ -276,6 +283,7 @@ impl Status {
         self.shared.server_lsn.store(0, Ordering::Relaxed);
         self.set_resumed();
         self.set_slot_lost(false);
+        self.lineage().set(Lineage::Unchecked);
         self.set_pending(0);
         self.source().clear();
         self.set_retained(0);

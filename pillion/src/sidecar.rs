@@ -307,10 +307,14 @@ fn direct_to(broker: &RunningBroker, configuration: &mut Configuration) {
 
 /// The parts of a configuration, in the order in which they start.
 fn all_work(
-    Configuration { connectors, subscriptions, .. }: Configuration,
+    Configuration { connectors, mut subscriptions, .. }: Configuration,
     slots: Arc<Slots>,
     state: Option<watch::Receiver<BackupState>>,
 ) -> Vec<Work> {
+    // The databases of `pillion dev` are reset on purpose.
+    for Subscription { config, .. } in subscriptions.iter_mut().filter(|it| !it.config.is_disposable) {
+        connectors.iter().for_each(|connector| config.senders.add(connector.name(), &connector.config));
+    }
     let mut all = vec![Work::SlotCopies(slots)];
     all.extend(connectors.iter().cloned().map(Box::new).map(Work::Connector));
     all.extend(subscriptions.into_iter().map(|it| Work::Subscription(it.config.into(), SubscriptionStatus::default())));

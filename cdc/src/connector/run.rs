@@ -20,12 +20,14 @@ use crate::publish::{Cluster, PublishError, Publisher};
 use crate::router::Router;
 use crate::source::polling::identity;
 use crate::source::{ReplicationError, ReplicationSession, ReplicationSource, Resume};
-use crate::status::{StartStage, State};
+use crate::status::{Lineage, StartStage, State};
 
 /// Connecting to a broker may take half a minute to fail; the log says that it is tried well before.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Between two attempts to take a slot that looks free.
 const STANDBY_DELAY_MAX: Duration = Duration::from_millis(200);
+/// A client that holds the slot for this long has accepted the database. A failing connector holds it only for a moment.
+const HOLDER_TRUST_TIME: Duration = Duration::from_secs(3);
 /// Before a session that ended only to be opened again, so that repeated restarts cannot spin.
 const RESTART_DELAY: Duration = Duration::from_millis(20);
 /// Sessions refused in a row, without a message between, before the refusal is taken as final. One more is opened so
@@ -258,6 +260,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     /// `None` when cancelled.
     async fn open_session(&mut self) -> Result<Option<(ServerIdentity, S::Session)>, ConnectorError> {
         loop {
+            self.config.status.lineage().begin_session();
             let is_restart = std::mem::take(&mut self.is_restarting);
             if !is_restart {
                 self.config.status.set_state(State::WaitingForPostgres);
@@ -313,6 +316,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
 
     async fn wait_for_postgres(&mut self, error: &ReplicationError) {
         let reason = causes::text(error);
+        self.config.status.lineage().set(Lineage::Unclear);
         self.config.status.set_state(State::WaitingForPostgres);
         self.config.status.set_error(&reason);
         let delay = self.postgres.failed(reason);
@@ -327,8 +331,14 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         self.config.status.set_error(&reason);
         let delay = self.postgres.failed(reason);
         let cancelled = self.cancelled.clone();
+        let trusting = async {
+            tokio::time::sleep(HOLDER_TRUST_TIME).await;
+            self.config.status.lineage().set(Lineage::CheckedElsewhere);
+            std::future::pending().await
+        };
         tokio::select! {
             () = cancelled.cancelled() => {}
+            () = trusting => {}
             () = self.source.until_free() => {}
         }
         self.pause(delay.min(STANDBY_DELAY_MAX)).await;

@@ -14,6 +14,7 @@ use tracing::Instrument;
 
 use super::Connector;
 use super::error::ConnectorError;
+use super::recovery::rewind;
 use crate::config::{ConnectorConfig, OnFailure};
 use crate::postgres::pace;
 use crate::publish::KafkaCluster;
@@ -55,7 +56,11 @@ fn start(
     let is_unix_socket = config.postgres.is_unix_socket();
     let work = async move {
         let cluster = KafkaCluster::new(&config);
-        Connector::publish(config, cluster, cancelled).await
+        let outcome = Connector::publish(config.clone(), cluster, cancelled.clone()).await;
+        if let Err(error) = &outcome {
+            cancelled.run_until_cancelled(Box::pin(rewind::examine(&config, error))).await;
+        }
+        outcome
     };
     // A debug build would otherwise fill half of the stack with copies of the future.
     let work = Box::pin(work).in_current_span();

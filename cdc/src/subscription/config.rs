@@ -7,6 +7,7 @@ use pillion_settings::Kind::{List, Text};
 use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 use regex_lite::Regex;
 
+use super::senders::Senders;
 use crate::config::{DEFAULT_BOOTSTRAP, OnFailure};
 use crate::postgres::{PostgresUrl, TableName};
 use crate::router::is_topic_name;
@@ -37,6 +38,8 @@ pub struct SubscriptionConfig {
     pub is_implicit: bool,
     /// Whether its database is that of `pillion dev`, whose tables are filled again after a reset.
     pub is_disposable: bool,
+    /// The connectors that it waits for after a restore of a database.
+    pub senders: Senders,
     pub(super) starts_at_end: bool,
     pub(super) id_header: Option<String>,
     pub(super) retention: Duration,
@@ -89,6 +92,7 @@ impl SubscriptionConfig {
             pending_max: 0,
             is_implicit: false,
             is_disposable: false,
+            senders: Senders::default(),
             starts_at_end: false,
             id_header: None,
             retention: Duration::ZERO,

@@ -23,6 +23,7 @@ mod queue;
 mod reader;
 mod repeats;
 mod schema;
+mod senders;
 mod session;
 mod status;
 mod store;
@@ -39,5 +40,6 @@ pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, 
 pub use repeats::remembered_for;
 pub(crate) use schema::COMMENT as TABLE_COMMENT;
 pub use schema::init_sql;
+pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
 pub use supervisor::run;

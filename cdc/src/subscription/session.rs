@@ -44,10 +44,16 @@ struct Session<'a> {
     topics_changed: CancellationToken,
 }
 
-/// Delivers until something fails or changes. It can be dropped at any point.
-pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
+/// Delivers until something fails or changes. It can be dropped at any point. `started` is the time of the first session.
+pub(super) async fn run(
+    config: &SubscriptionConfig,
+    status: &SubscriptionStatus,
+    started: Instant,
+) -> Result<Infallible> {
+    config.senders.require_no_rewind()?;
     let database = &Database::open(config, config.auto_init).await?;
     let client = topics::connect(config).await?;
+    config.senders.until_checked(database, &client, started).await?;
     // The logs are measured last, so that another process cannot have delivered past their ends.
     let (mut store, positions) = Store::open(database).await?;
     let admin = client.admin();
@@ -146,6 +152,7 @@ impl Session<'_> {
         // Only this session adds events, so the table is counted only when it may be full.
         let (mut room, mut delay) = (0, FULL_DELAY_MIN);
         while !self.topics_changed.is_cancelled() {
+            self.config.senders.require_no_rewind()?;
             if room == 0 {
                 delivery.rest();
                 room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);

@@ -81,9 +81,10 @@ async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, 
 
 async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> SubscriptionError {
     let mut backoff = Backoff::default();
+    let first_started = Instant::now();
     loop {
         let started = Instant::now();
-        let Err(mut error) = session::run(config, status).await;
+        let Err(mut error) = session::run(config, status, first_started).await;
         // The start's checks explain a dropped table or a revoked privilege better than the failed statement.
         if let SubscriptionError::Fatal(_) = error
             && let Err(cause @ SubscriptionError::Fatal(_)) = Database::open(config, false).await

@@ -328,7 +328,7 @@ async fn lost_events(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Dia
     {
         let mut ids = std::collections::VecDeque::new();
         let reading = tails::read(attempt, topic, from_ms, |record| {
-            ids.extend(header(record, "id").map(|id| shown(id).trim_matches('"').to_owned()));
+            ids.extend(header(record, "id").map(tails::id_text));
             is_complete &= ids.len() <= LOST_IDS_MAX || ids.pop_front().is_none();
             Ok(())
         });
@@ -354,7 +354,7 @@ async fn describe(judge: &Judge, outbox: &Outbox<'_>, router: &Router) -> Result
     for (number, example) in &mut examples {
         let Some(candidate) = outbox.candidate(*number).await? else { continue };
         let layout = router.layout(&outbox.tables[candidate.table].relation).map_err(RecoveryError::refused)?;
-        *example = shown(&layout.id_of(&candidate.cells).unwrap_or_default());
+        *example = tails::id_text(&layout.id_of(&candidate.cells).unwrap_or_default());
     }
     let describe = |(risk, (count, rows)): (&Risk, &(u64, Vec<u32>))| {
         let effect = match risk {
@@ -373,10 +373,6 @@ async fn describe(judge: &Judge, outbox: &Outbox<'_>, router: &Router) -> Result
         format!("{count} of the rows {effect} ({})", ids.join(", "))
     };
     Ok(judge.risks.iter().map(describe).collect())
-}
-
-fn shown(id: &[u8]) -> String {
-    String::from_utf8_lossy(&id[..id.len().min(100)]).replace('\0', "")
 }
 
 /// For a short id, the low 32 bits are those of the value, so that the events of one id and key sort together.

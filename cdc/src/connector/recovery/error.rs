@@ -21,12 +21,14 @@ pub(super) type Result<T> = std::result::Result<T, RecoveryError>;
 #[derive(Debug, Error)]
 pub enum RecoveryError {
     /// A person has to decide.
-    #[error("{cause}, and the gap is not filled automatically because {}. Run `pillion recover`, which shows its plan and asks", Vec::from_iter(.doubts.iter().map(Doubt::to_string)).join("; and "))]
+    #[error("{cause}, and the gap is not filled automatically because {}. {advice}", Vec::from_iter(.doubts.iter().map(Doubt::to_string)).join("; and "))]
     Doubtful {
         /// [`Plan::cause`](super::Plan::cause).
         cause: String,
         /// [`Plan::doubts`](super::Plan::doubts).
         doubts: Vec<Doubt>,
+        /// The commands between which the person chooses.
+        advice: String,
     },
     /// A setting or a permission has to change.
     #[error("the gap cannot be filled: {0}")]

@@ -21,6 +21,7 @@ mod doubt;
 mod error;
 mod outbox;
 mod probe;
+pub(super) mod rewind;
 mod room;
 mod slot;
 mod source;
@@ -44,6 +45,7 @@ use crate::progress::{Progress, SourceName, claim};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::try_lock;
+use crate::status::Lineage;
 use comparison::Comparison;
 use diagnosis::Diagnosis;
 pub use doubt::Doubt;
@@ -152,8 +154,18 @@ impl<'a> Attempt<'a> {
     async fn run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
         let (config, status) = (self.config, &self.config.status);
         let Some(diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
+        let lineage = rewind::lineage(self, &diagnosis).await?;
+        status.lineage().set(lineage.clone());
         if diagnosis.assessment.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
-            return Err(RecoveryError::Doubtful { cause: diagnosis.cause, doubts: diagnosis.assessment.doubts });
+            let advice = match lineage {
+                Lineage::Rewound(advice) => advice,
+                _ => "Run `pillion recover`, which shows its plan and asks".to_owned(),
+            };
+            return Err(RecoveryError::Doubtful {
+                advice,
+                cause: diagnosis.cause,
+                doubts: diagnosis.assessment.doubts,
+            });
         }
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");

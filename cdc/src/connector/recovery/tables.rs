@@ -17,7 +17,10 @@ use crate::source::replication::{PostgresSource, slot_position};
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(super) async fn plan(attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>) -> Result<Option<Plan>> {
+/// `None` if there is no gap.
+pub(super) async fn cause(
+    attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>,
+) -> Result<Option<Cause>> {
     let mut server = server::connect(control.url(), &config.slot).await?.0;
     server.slot = slot_position(control, config).await?;
     let name = attempt.name(&server.system_id);
@@ -25,12 +28,15 @@ pub(super) async fn plan(attempt @ Attempt { config, control, cluster, client }:
     start::same_capture(config, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
     let former = predecessor::find(client, config, &name).await?;
     server.flush_lsn = server.flush_lsn.max(control.server_lsn().await?);
-    let (cause, doubts) = match former {
-        Some(was) if stored.is_none() => {
-            (Some(Cause::Replaced { was, is: server.system_id.clone() }), vec![Doubt::ReplacedTables])
-        }
-        _ => (Cause::of(attempt, &server, stored.as_ref(), has_slot(attempt).await?, &[]).await?, Vec::new()),
-    };
+    match former {
+        Some(was) if stored.is_none() => Ok(Some(Cause::Replaced { was, is: server.system_id })),
+        _ => Cause::of(attempt, &server, stored.as_ref(), has_slot(attempt).await?, &[]).await,
+    }
+}
+
+pub(super) async fn plan(attempt: &Attempt<'_>) -> Result<Option<Plan>> {
+    let cause = cause(attempt).await?;
+    let doubts = if matches!(cause, Some(Cause::Replaced { .. })) { vec![Doubt::ReplacedTables] } else { Vec::new() };
     let risk = "the changes in the gap are lost. A resynchronization publishes the current rows, and deletes the others from the topics. If the status reports a table as stale instead, run `pillion cdc resync`";
     Ok(cause.map(|it| Plan { cause: it.to_string(), missing_rows: 0, doubts, risks: vec![risk.to_owned()] }))
 }

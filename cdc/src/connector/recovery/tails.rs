@@ -77,3 +77,8 @@ pub(super) async fn read(
 pub(super) fn header<'r>(record: &'r ConsumedRecord, name: &str) -> Option<&'r [u8]> {
     record.headers.iter().find(|header| &*header.key == name)?.value.as_deref()
 }
+
+/// An event's id for queries and messages, without the quotes of a JSON converter.
+pub(super) fn id_text(id: &[u8]) -> String {
+    String::from_utf8_lossy(&id[..id.len().min(100)]).replace('\0', "").trim_matches('"').to_owned()
+}

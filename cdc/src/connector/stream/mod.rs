@@ -31,13 +31,13 @@ use super::former_owner::StreamPlace;
 use super::refusals::Refusals;
 use super::relay::Relay;
 use super::waiting::Waiting;
-use crate::config::{ConnectorConfig, Delivery};
+use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::{Lsn, pace};
 use crate::progress::{Overlap, Progress};
 use crate::publish::{PublishError, Publisher};
 use crate::router::Router;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
-use crate::status::{PAUSE_TIMEOUT, PauseRequest};
+use crate::status::{Lineage, PAUSE_TIMEOUT, PauseRequest};
 use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
@@ -48,6 +48,8 @@ use writer::Writer;
 
 /// How often the status learns the server's position, and an idle stream's position is looked at.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// The time within which a poller fails if its database lacks published rows.
+const FIRST_POLL_TIME: Duration = Duration::from_secs(2);
 /// The time in which a new session receives the rows that the previous one left unpublished.
 const REPEAT_TIME: Duration = Duration::from_secs(5);
 /// Events handled without looking at anything else.
@@ -154,7 +156,9 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
         let handle = self.via.config.status.stream();
+        let mut has_reported = false;
         loop {
+            has_reported = has_reported || self.report_lineage();
             let (ready_at, may_pause) = (self.writer.commit_at(), self.may_pause());
             let step = tokio::select! {
                 biased;
@@ -192,6 +196,18 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 return ended;
             }
         }
+    }
+
+    /// Reports that the database has the published transactions, once the stream has shown it. Returns whether the report
+    /// is final. A slot's watchdog renews it, whereas a poller shows it by continuing to poll.
+    fn report_lineage(&self) -> bool {
+        let config = self.via.config;
+        let is_polled = config.source_options.mode == SourceMode::Polling;
+        let is_intact = if is_polled { self.started.elapsed() >= FIRST_POLL_TIME } else { self.is_verified() };
+        if is_intact {
+            config.status.lineage().set(Lineage::Intact(Instant::now()));
+        }
+        is_intact && !is_polled
     }
 
     fn may_pause(&self) -> bool {

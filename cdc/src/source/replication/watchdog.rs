@@ -237,6 +237,7 @@ impl Monitor {
                 "this session no longer holds slot {slot}, or the address now leads to another server"
             )));
         };
+        status.lineage().renew();
         let retained_bytes = state.restart.map_or(0, |restart| server_lsn.bytes_since(restart));
         self.server_lsn.store(server_lsn.as_u64(), Ordering::Relaxed);
         status.set_server_lsn(server_lsn);

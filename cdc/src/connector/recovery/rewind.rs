@@ -1,0 +1,171 @@
+//! Recognizes a database that has gone back in time, and says how to keep its lost events undone.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::assessment::Assessment;
+use super::diagnosis::Diagnosis;
+use super::error::Result;
+use super::outbox::Outbox;
+use super::slot::Cause;
+use super::tails::{self, header};
+use super::{Attempt, Doubt, tables};
+use crate::config::{ConnectorConfig, OnFailure};
+use crate::connector::error::ConnectorError;
+use crate::status::Lineage;
+
+const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of records among which the first lost event is searched.
+const SEARCHED_RECORDS_MAX: usize = 1000;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Finding {
+    Intact,
+    Unclear,
+    Rewound,
+}
+
+/// Tells the process's subscriptions whether the database of a failed connector has gone back in time.
+pub(in crate::connector) async fn examine(config: &ConnectorConfig, error: &ConnectorError) {
+    use ConnectorError::{Checks, OtherHistory, Postgres, Start};
+    let lineage = config.status.lineage();
+    let concerns_database = matches!(error, Checks(_) | OtherHistory(_) | Postgres(_) | Start(_));
+    if !lineage.is_watched() || !concerns_database || config.on_failure == OnFailure::Stop {
+        return;
+    }
+    let examining = async {
+        let attempt = Attempt::connect(config).await.ok()?;
+        let found = find(&attempt).await.ok();
+        attempt.client.shutdown().await;
+        found
+    };
+    lineage.set(timeout(EXAMINATION_TIMEOUT, examining).await.ok().flatten().unwrap_or(Lineage::Unclear));
+}
+
+async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
+    let intact = Lineage::Intact(Instant::now());
+    if attempt.config.capture.is_enabled() {
+        return Ok(match tables::cause(attempt).await? {
+            Some(Cause::Rewound | Cause::Diverged | Cause::Replaced { .. }) => Lineage::Unclear,
+            _ => intact,
+        });
+    }
+    match Diagnosis::of(attempt).await? {
+        Some(diagnosis) => lineage(attempt, &diagnosis).await,
+        None => Ok(intact),
+    }
+}
+
+/// The meaning of a gap for the subscriptions.
+pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Lineage> {
+    let is_replaced = diagnosis.stored.as_ref().is_some_and(|it| it.progress.system_id != diagnosis.server.system_id);
+    Ok(match judge(&diagnosis.assessment, is_replaced, attempt.config.kafka.recovers) {
+        Finding::Intact => Lineage::Intact(Instant::now()),
+        Finding::Unclear => Lineage::Unclear,
+        Finding::Rewound => Lineage::Rewound(advice(time_before_loss(attempt, diagnosis).await?)),
+    })
+}
+
+/// `is_replaced` means that the server has another system identifier, and `recovers` is `on.gap=recover`.
+fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding {
+    // A missing row alone may only mean that the service deletes its rows.
+    let may_be_dump = is_replaced || assessment.has_changed_publication;
+    let shows_restore = |doubt: &Doubt| match doubt {
+        Doubt::Rewound | Doubt::Moved(..) => true,
+        Doubt::MissingWitness(..) | Doubt::NoAnchor => may_be_dump,
+        _ => false,
+    };
+    if !assessment.has_lost_commits || recovers && assessment.doubts.is_empty() {
+        Finding::Intact
+    } else if assessment.doubts.iter().any(shows_restore) {
+        Finding::Rewound
+    } else {
+        Finding::Unclear
+    }
+}
+
+fn advice(time: Option<String>) -> String {
+    let restore = match time {
+        Some(time) => format!("`pillion restore --at {time}`"),
+        None => "`pillion restore --at` with a time just before the database's recovery point".to_owned(),
+    };
+    format!(
+        "The topics have events of transactions that the database has lost. To keep them undone, stop pillion, move its data \
+         directory away, run {restore}, and start once with --resume-after-restore. Without a backup, see \
+         docs/failover.md#undo-a-bad-deploy. To keep those events and let subscriptions deliver them, run `pillion recover`, \
+         which shows its plan and asks"
+    )
+}
+
+/// The latest time at which the topics had none of the lost events, in RFC 3339 format.
+async fn time_before_loss(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Option<String>> {
+    let outbox = Outbox::open(attempt, None).await?;
+    let last_row_ms = outbox.last_time_before(diagnosis.assessment.bound.published_ms).await?;
+    let mut time = None;
+    if let Some(last_row_ms) = last_row_ms {
+        // The role may not be allowed to read the topics, and an earlier time is safe.
+        let first_lost_ms = first_lost_ms(attempt, &outbox, diagnosis, last_row_ms).await.unwrap_or_default();
+        let time_ms = first_lost_ms.map_or(last_row_ms, |time_ms| time_ms - 1);
+        let query = format!(r#"select to_char(to_timestamp({time_ms} / 1000.0), 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')"#);
+        time = Some(outbox.client.query_one(&query, &[]).await?.try_get(0)?);
+    }
+    outbox.client.batch_execute("COMMIT").await?;
+    Ok(time)
+}
+
+/// The commit time of the first event since `from_ms` whose row the database lacks.
+async fn first_lost_ms(
+    attempt: &Attempt<'_>,
+    outbox: &Outbox<'_>,
+    diagnosis: &Diagnosis,
+    from_ms: i64,
+) -> Result<Option<i64>> {
+    if attempt.config.router.event_timestamp.is_some() {
+        return Ok(None);
+    }
+    let mut earliest = std::collections::BTreeSet::new();
+    for topic in diagnosis.stored.iter().flat_map(|it| it.topics()) {
+        let reading = tails::read(attempt, topic, from_ms, |record| {
+            earliest.extend(header(record, "id").map(|id| (record.timestamp_ms.max(from_ms), tails::id_text(id))));
+            if earliest.len() > SEARCHED_RECORDS_MAX {
+                earliest.pop_last();
+            }
+            Ok(())
+        });
+        reading.await?;
+    }
+    let lost = outbox.lacking(earliest.iter().map(|(_, id)| id.clone()).collect()).await?;
+    Ok(earliest.iter().find(|(_, id)| lost.contains(id)).map(|(time_ms, _)| *time_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Finding::{Intact, Rewound, Unclear};
+    use super::*;
+
+    #[test]
+    fn only_a_restore_is_a_rewind() {
+        let missing = || Some(Doubt::MissingWitness(String::new(), String::new()));
+        let moved = || Some(Doubt::Moved(String::new(), String::new()));
+        let lost = |doubt: Option<Doubt>| Assessment {
+            has_lost_commits: true,
+            doubts: Vec::from_iter(doubt),
+            ..Assessment::default()
+        };
+        let recreated = Assessment { has_changed_publication: true, ..lost(missing()) };
+        for (name, assessment, is_replaced, expected) in [
+            ("failover", lost(None), false, Intact),
+            ("complete move", Assessment { has_lost_commits: false, ..lost(moved()) }, true, Intact),
+            ("base backup", lost(Some(Doubt::Rewound)), false, Rewound),
+            ("recent point at a new address", lost(moved()), false, Rewound),
+            ("dump on a new server", lost(missing()), true, Rewound),
+            ("dump on the same server", recreated, false, Rewound),
+            ("deleted rows", lost(missing()), false, Unclear),
+            ("failover with messages", lost(Some(Doubt::Messages)), false, Unclear),
+        ] {
+            assert_eq!(judge(&assessment, is_replaced, true), expected, "{name}");
+        }
+        assert_eq!(judge(&lost(None), false, false), Unclear);
+    }
+}

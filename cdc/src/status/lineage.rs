@@ -1,0 +1,67 @@
+//! Whether a connector's database still has the transactions whose events are in the topics.
+//!
+//! The connector finds that out, and the process's subscriptions wait for the result. Otherwise they would deliver the
+//! events that a restore of the database was meant to undo.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Lineage {
+    /// The connector has not reached a result since its start.
+    #[default]
+    Unchecked,
+    /// At this time, the database had every published transaction, or the connector could continue without the lost ones.
+    Intact(Instant),
+    /// Another process streams from the slot, and so has made the check.
+    CheckedElsewhere,
+    /// The database is unreachable, or the evidence has several explanations.
+    Unclear,
+    /// The database has gone back in time, and a person has to decide. The text says how to undo the lost events.
+    Rewound(String),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SharedLineage {
+    latest: Mutex<Lineage>,
+    is_watched: AtomicBool,
+}
+
+impl SharedLineage {
+    pub(crate) fn get(&self) -> Lineage {
+        self.latest.lock().clone()
+    }
+
+    /// A database that has gone back in time is not excused by becoming unreachable.
+    pub(crate) fn set(&self, lineage: Lineage) {
+        let mut latest = self.latest.lock();
+        if !matches!((&*latest, &lineage), (Lineage::Rewound(_), Lineage::Unclear)) {
+            *latest = lineage;
+        }
+    }
+
+    /// A new session may reach another server, so the last session's result no longer holds.
+    pub(crate) fn begin_session(&self) {
+        if self.get() != Lineage::Unchecked {
+            self.set(Lineage::Unclear);
+        }
+    }
+
+    /// The session's server is still the one at the configured address.
+    pub(crate) fn renew(&self) {
+        if let Lineage::Intact(at) = &mut *self.latest.lock() {
+            *at = Instant::now();
+        }
+    }
+
+    /// Asks the connector to examine its database after each failure.
+    pub(crate) fn watch(&self) {
+        self.is_watched.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed)
+    }
+}

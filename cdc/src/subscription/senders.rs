@@ -1,0 +1,116 @@
+//! Holds a subscription while its topics may have events that a restore of their sender's database has undone.
+//!
+//! A subscription whose own database has gone back in time would deliver such events at once. So it waits until each
+//! connector has checked its database again. Any other subscription waits only for a connector's first check, and while a
+//! connector reports a rewind, so one service's outage does not stop the others.
+
+use std::time::Duration;
+
+use pillion_client::Client;
+use tokio::time::{Instant, sleep};
+
+use super::database::Database;
+use super::error::{Result, SubscriptionError};
+use super::{repeats, store};
+use crate::config::{ConnectorConfig, Delivery};
+use crate::status::{Lineage, State, Status};
+
+/// A streaming connector checks its database twice in this time.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The connectors of the subscription's process, with their names.
+#[derive(Debug, Clone, Default)]
+pub struct Senders(Vec<(String, Status)>);
+
+impl Senders {
+    /// Adds a connector, unless it stores no progress by which it could notice a rewind.
+    pub fn add(&mut self, name: &str, config: &ConnectorConfig) {
+        if config.delivery == Delivery::ExactlyOnce {
+            config.status.lineage().watch();
+            self.0.push((name.to_owned(), config.status.clone()));
+        }
+    }
+
+    /// Whether none of them waits for a recovery, which may publish delivered events again.
+    pub(super) fn are_publishing(&self) -> bool {
+        self.0.iter().all(|(_, status)| matches!(status.snapshot().state, State::Streaming | State::Standby))
+    }
+
+    pub(super) fn require_no_rewind(&self) -> Result<()> {
+        for (name, status) in &self.0 {
+            if let Lineage::Rewound(advice) = status.lineage().get() {
+                let reason = format!("the database of connector {name} has gone back in time. {advice}");
+                return Err(SubscriptionError::Unavailable(reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns once a session may deliver. `started` is the time at which the subscription and the connectors started.
+    pub(super) async fn until_checked(&self, database: &Database<'_>, client: &Client, started: Instant) -> Result<()> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let connected = Instant::now();
+        let rewound_at = has_gone_back(database, client).await?.then_some(connected);
+        loop {
+            self.require_no_rewind()?;
+            let is_starting = started.elapsed() < CHECK_TIMEOUT;
+            let awaited =
+                self.0.iter().find(|(_, status)| is_awaited(&status.lineage().get(), rewound_at, is_starting));
+            let Some((name, _)) = awaited else { return Ok(()) };
+            if connected.elapsed() > CHECK_TIMEOUT {
+                return Err(SubscriptionError::Unavailable(format!(
+                    "its offsets have gone back, as after a restore, and connector {name} cannot show that its own database \
+                     still has the later events. Delivery resumes when that connector does. If that database was restored \
+                     too, first see docs/failover.md#undo-a-bad-deploy"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// `rewound_at` is the time at which the subscription found that its own database has gone back, if it has.
+fn is_awaited(sender: &Lineage, rewound_at: Option<Instant>, is_starting: bool) -> bool {
+    match sender {
+        Lineage::Rewound(_) => true,
+        Lineage::Unchecked => is_starting || rewound_at.is_some(),
+        Lineage::Unclear => rewound_at.is_some(),
+        Lineage::Intact(checked_at) => rewound_at.is_some_and(|rewound_at| *checked_at < rewound_at),
+        Lineage::CheckedElsewhere => false,
+    }
+}
+
+/// Whether the group's copy of an offset is ahead of the database. It is read first, because it is written last.
+async fn has_gone_back(database: &Database<'_>, client: &Client) -> Result<bool> {
+    let copies = repeats::copied_offsets(database.config, &client.admin()).await?;
+    let positions = store::positions(database).await?;
+    let is_subscribed = database.config.topic_filter();
+    let mut copies = copies.into_iter().filter(|copy| is_subscribed(&copy.topic));
+    Ok(copies.any(|copy| positions.get(&(copy.topic, copy.partition)).map_or(0, |it| it.next_offset) < copy.offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_restored_receiver_needs_a_new_check_of_each_sender() {
+        let before = Instant::now();
+        let now = before + POLL_INTERVAL;
+        // Each row has the results for a running receiver, a starting one and a restored one.
+        for (sender, expected) in [
+            (Lineage::Rewound(String::new()), [true, true, true]),
+            (Lineage::Unchecked, [false, true, true]),
+            (Lineage::Unclear, [false, false, true]),
+            (Lineage::Intact(before), [false, false, true]),
+            (Lineage::Intact(now), [false, false, false]),
+            (Lineage::CheckedElsewhere, [false, false, false]),
+        ] {
+            let receivers = [(None, false), (None, true), (Some(now), false)];
+            assert_eq!(receivers.map(|(at, is_starting)| is_awaited(&sender, at, is_starting)), expected, "{sender:?}");
+        }
+    }
+}
