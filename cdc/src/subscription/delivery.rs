@@ -122,6 +122,11 @@ impl<'a> Delivery<'a> {
         Ok(())
     }
 
+    /// Whether it has read the records that the logs had at its start.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.partitions.iter().all(|it| it.position.next_offset >= it.log.end)
+    }
+
     pub(super) fn positions(&self) -> impl Iterator<Item = &Position> {
         self.partitions.iter().map(|partition| &partition.position)
     }

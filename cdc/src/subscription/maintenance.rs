@@ -20,6 +20,8 @@ const INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Commands take a subscription for stopped if it has not written `seen_at` for a minute.
 const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(20);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
+/// The time after an interruption in which a rebuilt topic appears and its oldest events arrive.
+const SETTLING_TIME: Duration = Duration::from_secs(30);
 const FAILING_EVENTS_MAX: u32 = 20;
 const PRUNED_ROWS_MAX: u64 = 5000;
 
@@ -35,7 +37,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
     let database = Database::open(config, false).await?;
-    let [mut next_warning, mut active] = [Instant::now(); 2];
+    let [mut next_warning, mut active, mut interrupted] = [Instant::now(); 3];
     let activity = || status.update(|status| (status.state, status.delivered));
     let mut rollbacks = Rollbacks::default();
     let [fail, failures] = ["_fail", "_failures"].map(|suffix| database.name(suffix));
@@ -72,8 +74,12 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             );
             database.value::<()>(&statement).await?;
         }
-        // A subscription that is held up may have duplicates in its backlog.
-        if matches!(state, Delivering | Degraded) || state == Full && !is_stuck {
+        // An id is still needed if its event may be in a backlog, or in a topic that has yet to be rebuilt.
+        let is_delivering = state == Delivering || state == Full && !is_stuck;
+        let is_current = status.update(|it| it.has_caught_up && it.error.is_none()) && config.senders.are_publishing();
+        if !is_delivering || !is_current {
+            interrupted = Instant::now();
+        } else if interrupted.elapsed() >= SETTLING_TIME.min(config.retention / 10) {
             for suffix in ["_checkpoints", "_ids"] {
                 while prune(&database, suffix).await? == PRUNED_ROWS_MAX && Instant::now() < next {}
             }

@@ -126,7 +126,11 @@ pub async fn reset(
             }
             moved.push((log, plan.offset));
             let stored = positions.get(&(log.topic.clone(), log.partition));
-            let note = stored.filter(|it| it.is_of_other_topic(log)).map(|_| "the topic was recreated");
+            let is_recreated = stored.is_some_and(|it| it.is_of_other_topic(log));
+            if mode == ResetMode::Move && is_recreated {
+                repeats::check_rebuilt(&database, &client, log, plan.offset).await?;
+            }
+            let note = is_recreated.then_some("the topic was recreated");
             plans.push(Planned { note: plan.note.or(note), ..plan.clone() });
         }
     }

@@ -105,3 +105,50 @@ pub(super) async fn check_reset(database: &Database<'_>, client: &Client, log: &
          events could take effect again. Nothing was changed. Choose a later position, or add --force"
     )))
 }
+
+/// Fails if a recreated partition has unknown events from offset `from` up to a remembered one. Events are delivered in order,
+/// so those were probably handled and then forgotten. Their timestamps cannot show it, because a recovery assigns new ones.
+pub(super) async fn check_rebuilt(database: &Database<'_>, client: &Client, log: &Log, from: i64) -> Result<()> {
+    let config = database.config;
+    let Log { topic, partition, .. } = log;
+    let mut reader = Reader::new(config, client);
+    reader
+        .consumer
+        .assign(vec![Assignment { topic: topic.clone(), partition: *partition, start: Offset::At(from) }])
+        .await?;
+    let mut deadline = Instant::now() + READ_TIMEOUT;
+    let mut unknown = 0;
+    while reader.consumer.position(topic, *partition) < Some(log.end) {
+        if Instant::now() > deadline {
+            return Err(SubscriptionError::Unavailable(format!("{topic}-{partition} cannot be fetched")));
+        }
+        let records = match reader.poll().await {
+            // Delivery stops at this record too.
+            Err(ClientError::Records { .. }) => return Ok(()),
+            Ok(records) if records.is_empty() => continue,
+            polled => polled?,
+        };
+        deadline = Instant::now() + READ_TIMEOUT;
+        let hashes = Vec::from_iter(records.iter().map(|it| Identity::of(it, config).hash.to_string())).join(",");
+        let first_known = format!(
+            "SELECT min(number) - 1 FROM unnest('{{{hashes}}}'::uuid[]) WITH ORDINALITY r (hash, number) JOIN {} USING (hash)",
+            database.name("_ids")
+        );
+        let index: Option<usize> = database.value(&first_known).await?;
+        unknown += index.unwrap_or(records.len());
+        match index.and_then(|index| records.get(index)) {
+            None => {}
+            Some(_) if unknown == 0 => return Ok(()),
+            Some(known) => {
+                return Err(SubscriptionError::Fatal(format!(
+                    "the first {unknown} events of {topic}-{partition} precede a delivered one but are not remembered \
+                     (deduplicate.retention.ms), so they would probably take effect again. Nothing was changed. To skip them, \
+                     run `pillion subscription reset {} --topic {topic}:{partition} --to {} --execute`. If they are new \
+                     events of another service, add --force instead",
+                    config.name, known.offset
+                )));
+            }
+        }
+    }
+    Ok(())
+}

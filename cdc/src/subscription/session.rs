@@ -50,6 +50,7 @@ pub(super) async fn run(
     status: &SubscriptionStatus,
     started: Instant,
 ) -> Result<Infallible> {
+    status.update(|it| it.has_caught_up = false);
     config.senders.require_no_rewind()?;
     let database = &Database::open(config, config.auto_init).await?;
     let client = topics::connect(config).await?;
@@ -190,6 +191,7 @@ impl Session<'_> {
             if flushed.elapsed() >= (active.elapsed() / 4).clamp(CHECK_INTERVAL, IDLE_INTERVAL_MAX) {
                 delivery.rest();
                 delivery.flush().await?;
+                self.status.update(|it| it.has_caught_up = delivery.has_caught_up());
                 flushed = Instant::now();
             }
         }

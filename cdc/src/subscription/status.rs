@@ -53,6 +53,8 @@ pub struct SubscriptionSnapshot {
     pub missing_topics: Vec<String>,
     /// The topics whose next records have been deleted.
     pub expired_topics: BTreeSet<String>,
+    /// Whether it has read the records that the topics had when its session began.
+    pub has_caught_up: bool,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
     pub queue: Option<Queue>,
 }
