@@ -3,7 +3,7 @@
 //! ```text
 //! <url>/<history>/chunks/<SHA-256>             a piece of a segment, compressed with zstd
 //! <url>/<history>/manifests/<number>-<time>    one complete backup; written after its chunks
-//! <url>/heartbeat                              changes while a broker runs
+//! <url>/heartbeat, <url>/heartbeats/           changes while a broker runs
 //! ```
 //! A *history* is the sequence of one broker's backups. A broker writes only in its own, and also expires those that it was
 //! restored from.
@@ -30,7 +30,7 @@ pub use destination::Destination;
 pub use download::{Verifier, restore, restore_times};
 pub use error::BackupError;
 pub use expiry::expire_ancestors;
-pub use heartbeat::Heartbeat;
+pub use heartbeat::{Heartbeat, HeartbeatWriter};
 pub use history::{Ancestor, Entry, History, Selection, fork, histories};
 pub use manifest::{FORMAT_VERSION, Header, Manifest};
 pub use memory::{MEMORY_BYTES, Reservation};

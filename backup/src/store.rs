@@ -210,7 +210,7 @@ impl Store {
         self.root.parts().chain(key.split('/').map(Into::into)).collect()
     }
 
-    fn failure(&self, action: &'static str, key: &str, reason: String) -> BackupError {
+    pub(crate) fn failure(&self, action: &'static str, key: &str, reason: String) -> BackupError {
         BackupError::Store { action, location: self.location(key), reason, is_transient: false }
     }
 

@@ -8,6 +8,7 @@ pub(crate) mod empty;
 mod note;
 pub(crate) mod restored;
 mod runner;
+mod silence;
 mod slots;
 mod takeover;
 
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use pillion_backup::{BackupConfig, Destination, Heartbeat, Pacing, Reservation, Store};
+use pillion_backup::{BackupConfig, Destination, Heartbeat, HeartbeatWriter, Pacing, Reservation, Store};
 use pillion_broker::internal::backup::{delete_nothing, disconnect_clients, follow_restore, source};
 use pillion_broker::{ReplicaSet, RunningBroker};
 use pillion_cdc::internal::Terms;
@@ -184,15 +185,16 @@ impl Drop for Backups {
     }
 }
 
-fn heartbeat(config: &BackupConfig) -> Heartbeat {
-    Heartbeat::new(rustix::system::uname().nodename().to_string_lossy().into_owned(), rand::random(), config.interval)
+fn heartbeat(config: &BackupConfig, store: &Store) -> HeartbeatWriter {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    HeartbeatWriter::new(Heartbeat::new(host, rand::random(), config.interval), store.clone())
 }
 
-async fn keep_beating(heartbeat: Heartbeat, store: Store) -> Infallible {
+async fn keep_beating(writer: &HeartbeatWriter) -> Infallible {
     loop {
         // Each backup writes it too, and reports the error.
-        let _ = tokio::time::timeout(heartbeat.timeout() / 2, heartbeat.write(&store)).await;
-        tokio::time::sleep(heartbeat.interval()).await;
+        let _ = writer.beat().await;
+        tokio::time::sleep(writer.heartbeat().interval()).await;
     }
 }
 

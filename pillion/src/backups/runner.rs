@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
-    BackupConfig, Entry, FORMAT_VERSION, Header, Heartbeat, History, Pacing, Progress, Reservation, Store, Uploader,
-    expire_ancestors, fork, histories, now_ms,
+    BackupConfig, Entry, FORMAT_VERSION, Header, HeartbeatWriter, History, Pacing, Progress, Reservation, Store,
+    Uploader, expire_ancestors, fork, histories, now_ms,
 };
 use pillion_broker::internal::backup::BackupSource;
 use pillion_cdc::internal::backup::SlotCopy;
@@ -33,7 +33,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 pub(super) struct Runner {
     config: BackupConfig,
     directory: PathBuf,
-    heartbeat: Heartbeat,
+    heartbeat: HeartbeatWriter,
     store: Store,
     source: BackupSource,
     slots: Arc<Slots>,
@@ -51,7 +51,7 @@ pub(super) struct Runner {
 impl Runner {
     pub(super) fn new(prepared: Prepared, store: Store, source: BackupSource, slots: Arc<Slots>) -> Self {
         let Prepared { config, directory, state, memory, pacing, .. } = prepared;
-        let heartbeat = super::heartbeat(&config);
+        let heartbeat = super::heartbeat(&config, &store);
         let uploader = Uploader::new(store.clone(), String::new());
         Self {
             config,
@@ -71,10 +71,10 @@ impl Runner {
     }
 
     pub(super) async fn run(self, terms: Terms, requests: mpsc::Receiver<Request>) {
-        let (heartbeat, store) = (self.heartbeat.clone(), self.store.clone());
+        let heartbeat = self.heartbeat.clone();
         let beating = async {
             loop {
-                terms.run(super::keep_beating(heartbeat.clone(), store.clone())).await;
+                terms.run(super::keep_beating(&heartbeat)).await;
             }
         };
         tokio::join!(self.serve(&terms, requests), beating);
@@ -121,7 +121,12 @@ impl Runner {
                 if !has_failed {
                     self.backoff = Backoff::default();
                 }
+                let is_last = request.as_ref().is_some_and(|it| it.kind == Kind::Last);
                 has_failed = !self.attempt(request.take()).await;
+                if is_last {
+                    // The released heartbeat names this backup, so no other may follow it.
+                    return std::future::pending().await;
+                }
                 (last, delay) = (Instant::now(), self.config.interval);
                 if has_failed {
                     delay = self.backoff.next_delay(RETRY_DELAY_MIN, RETRY_DELAY_MAX.min(delay));
@@ -170,6 +175,11 @@ impl Runner {
         if let Update::Done(Taken { history, number, bytes, uploaded_bytes, .. }) = &update {
             let uncovered = (!self.uncovered.is_empty()).then(|| self.uncovered.join("; "));
             tracing::info!(history, number, bytes, uploaded_bytes, uncovered, "backup is complete");
+            if kind == Kind::Last
+                && let Err(error) = self.heartbeat.release(history.clone(), *number).await
+            {
+                tracing::warn!(%error, "the heartbeat was not released, so a successor waits for its timeout");
+            }
         }
         report(update);
         failure.is_none()
@@ -196,7 +206,7 @@ impl Runner {
         note.number += 1;
         note.save(&self.source).await?;
         let mut warnings = Vec::from_iter(self.uploader.begin(&history, is_manual).await?);
-        warnings.extend(self.heartbeat.write(&self.store).await.err().map(|error| error.to_string()));
+        warnings.extend(self.heartbeat.beat().await.err().map(|error| error.to_string()));
         let preview = self.source.preview().await?;
         self.uploader.limit(self.memory, self.pacing.clone());
         self.uploader.prepare(&preview, progress).await?;
@@ -213,7 +223,7 @@ impl Runner {
             version: FORMAT_VERSION,
             cluster_id: cut.cluster_id.clone(),
             leader_epoch: cut.leader_epoch,
-            host: self.heartbeat.host.clone(),
+            host: self.heartbeat.heartbeat().host.clone(),
             connectors: self.slots.own_names(),
             uncovered: self.uncovered.clone(),
             ancestors: note.ancestors.clone(),

@@ -5,16 +5,18 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use pillion_backup::{BackupError, Destination, Entry, Heartbeat, History, Selection, Store, histories, now_ms};
+use pillion_backup::{
+    BackupError, Destination, Entry, Heartbeat, HeartbeatWriter, History, Selection, Store, histories, now_ms,
+};
 use pillion_broker::internal::backup::{BackupSource, Restore, delete_nothing};
 use pillion_broker::{Broker, BrokerConfig};
 use pillion_cdc::internal::backup::SlotUse;
-use pillion_console::internal::problems::is_backup_overdue;
 use tokio::time::{sleep, timeout};
 
-use super::empty::Guard;
+use super::empty::{Guard, MARK};
 use super::note::Note;
 use super::restored::{Chosen, Restored, with_advice};
+use super::silence::{self, Activity};
 use crate::config::Configuration;
 use crate::own_broker;
 
@@ -29,15 +31,12 @@ pub(super) struct Takeover<'a> {
     configuration: &'a Configuration,
     broker: &'a BrokerConfig,
     store: &'a Store,
-    own: Heartbeat,
+    own: HeartbeatWriter,
     /// The last heartbeat and backup, and the time since which they have been readable and unchanged.
     seen: Option<(Activity, Instant)>,
-}
-
-#[derive(PartialEq)]
-struct Activity {
-    heartbeat: Option<Heartbeat>,
-    newest: Option<Entry>,
+    may_have_seen_original: bool,
+    /// The silent activity over which this node has written its own heartbeat.
+    claimed: Option<Activity>,
 }
 
 /// A directory that the first backup would create has none. One without a parent is not mounted.
@@ -67,22 +66,21 @@ pub(super) async fn require_no_successor(store: &Store, source: &BackupSource) -
 
 impl<'a> Takeover<'a> {
     pub(super) fn new(configuration: &'a Configuration, broker: &'a BrokerConfig, store: &'a Store) -> Self {
-        Self { configuration, broker, store, own: super::heartbeat(&configuration.backup), seen: None }
+        let own = super::heartbeat(&configuration.backup, store);
+        // The mark shows that an earlier process has waited in this directory.
+        let may_have_seen_original = broker.data_directory.join(MARK).exists();
+        Self { configuration, broker, store, own, seen: None, may_have_seen_original, claimed: None }
     }
 
     /// Succeeds if the directory has resumed, or there is nothing to restore. An error is the reason to wait.
     pub(super) async fn attempt(&mut self, guard: &Guard) -> Result<()> {
-        // While the destination is unreadable, the original may be unable to write to it.
-        let seen = self.seen.take();
-        let all = existing_histories(self.store).await?;
-        let newest = all.last().and_then(|history| history.backups.last()).cloned();
-        let activity = Activity { heartbeat: Heartbeat::read(self.store).await?, newest };
-        let since = seen.filter(|(earlier, _)| *earlier == activity).map_or_else(Instant::now, |(_, since)| since);
-        let (activity, _) = self.seen.insert((activity, since));
-        activity.require_silence(self.own.writer, since.elapsed(), self.configuration.backup.interval, now_ms())?;
+        let (all, activity, reason_to_wait) = self.observe().await?;
+        if let Some(reason) = reason_to_wait {
+            bail!(reason);
+        }
         if all.is_empty() {
             let had_backups = self.broker.data_directory.join("meta.properties").exists()
-                || activity.heartbeat.is_none() && matches!(guard.evidence().await, Ok(SlotUse::BackedUp));
+                || activity.heartbeats.is_empty() && matches!(guard.evidence().await, Ok(SlotUse::BackedUp));
             ensure!(
                 !had_backups,
                 "backups were taken, but {} has none; check backup.url, and that its volume is mounted. Only if they are \
@@ -92,11 +90,12 @@ impl<'a> Takeover<'a> {
             return Ok(());
         }
         let (history, entry) = Selection::default().find(self.store, &all)?;
-        self.own.write(self.store).await?;
+        self.own.beat().await?;
+        self.claimed = Some(activity);
         let restoring = async {
             if let (Err(error), ()) = tokio::join!(self.download(guard, &all, history, entry), sleep(CLAIM_TIME)) {
                 guard.show(&format!("{error:#}"));
-                sleep(DOWNLOAD_DELAY.min(self.own.timeout())).await;
+                sleep(DOWNLOAD_DELAY.min(self.own.heartbeat().timeout())).await;
                 return Err(error);
             }
             self.require_claim().await
@@ -108,8 +107,34 @@ impl<'a> Takeover<'a> {
         // A resume is not abandoned, because it changes the slots. It fails by itself if they are in use.
         tokio::select! {
             resumed = self.resume() => resumed,
-            never = super::keep_beating(self.own.clone(), self.store.clone()) => match never {},
+            never = super::keep_beating(&self.own) => match never {},
         }
+    }
+
+    /// Reads the destination. Returns its histories, its activity, and the reason why the original may still be running.
+    async fn observe(&mut self) -> Result<(Vec<History>, Activity, Option<String>)> {
+        // While the destination is unreadable, the original may be running and unable to write to it.
+        let seen = self.seen.take();
+        let had_seen_original = std::mem::replace(&mut self.may_have_seen_original, true);
+        let all = existing_histories(self.store).await?;
+        let newest = all.last().and_then(|history| history.backups.last()).cloned();
+        let activity = Activity { heartbeats: Heartbeat::read_all(self.store).await?, newest };
+        let since = seen.filter(|(earlier, _)| *earlier == activity).map_or_else(Instant::now, |(_, since)| since);
+        self.seen = Some((activity.clone(), since));
+        self.may_have_seen_original = had_seen_original || !activity.is_released();
+        if self.rival(&activity.heartbeats).is_some() {
+            self.claimed = None;
+        }
+        let facts = silence::Facts {
+            activity: &activity,
+            unchanged: since.elapsed(),
+            may_have_seen_original: self.may_have_seen_original,
+            has_claim: self.claimed.as_ref().is_some_and(|claimed| claimed.newest == activity.newest),
+            backup_interval: self.configuration.backup.interval,
+            now_ms: now_ms(),
+        };
+        let reason_to_wait = facts.reason_to_wait();
+        Ok((all, activity, reason_to_wait))
     }
 
     async fn download(&self, guard: &Guard, all: &[History], history: &History, entry: &Entry) -> Result<()> {
@@ -136,9 +161,9 @@ impl<'a> Takeover<'a> {
     /// Ends only when another process writes the heartbeat. A failed request must not end a long download.
     async fn keep_claim(&self) -> Result<()> {
         loop {
-            sleep(self.own.interval()).await;
+            sleep(self.own.heartbeat().interval()).await;
             match self.require_claim().await {
-                Ok(()) => drop(self.own.write(self.store).await),
+                Ok(()) => drop(self.own.beat().await),
                 Err(error) if error.is::<BackupError>() => {}
                 lost => return lost,
             }
@@ -146,46 +171,17 @@ impl<'a> Takeover<'a> {
     }
 
     async fn require_claim(&self) -> Result<()> {
-        match Heartbeat::read(self.store).await? {
-            Some(other) if other.writer != self.own.writer => {
-                bail!("pillion on {:?} has started meanwhile", other.host)
-            }
-            _ => Ok(()),
+        if let Some(rival) = self.rival(&Heartbeat::read_all(self.store).await?) {
+            // The rival may give way too, and the two must not claim at the same moment again.
+            sleep(CLAIM_TIME.mul_f64(rand::random())).await;
+            bail!("pillion on {:?} has started meanwhile", rival.host);
         }
+        Ok(())
     }
-}
 
-impl Activity {
-    fn require_silence(&self, own: u64, unchanged: Duration, interval: Duration, now_ms: i64) -> Result<()> {
-        match (&self.heartbeat, &self.newest) {
-            (Some(other), _) if other.writer != own && unchanged < other.timeout() => bail!(
-                "the original on {:?} may still be running; the restore begins once its heartbeat has stopped for {} s",
-                other.host,
-                other.timeout().as_secs()
-            ),
-            (None, Some(newest)) if !is_backup_overdue(newest.time_ms, interval, now_ms) => bail!(
-                "the original writes no heartbeat and may still be running; the restore begins once its next backup is \
-                 overdue. If it is lost, `pillion restore` does not wait"
-            ),
-            _ => Ok(()),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_original_is_lost_after_its_timeout_or_without_a_heartbeat_when_its_backup_is_overdue() {
-        let interval = Duration::from_secs(300);
-        let waits_seconds = |writer: Option<u64>| {
-            let heartbeat = writer.map(|writer| Heartbeat::new(String::new(), writer, interval));
-            let newest = Some(Entry { history: String::new(), number: 1, time_ms: 0, is_manual: false });
-            let activity = Activity { heartbeat, newest };
-            (0..1000)
-                .find(|at| activity.require_silence(1, Duration::from_secs(*at), interval, *at as i64 * 1000).is_ok())
-        };
-        assert_eq!([Some(1), Some(2), None].map(waits_seconds), [Some(0), Some(60), Some(661)]);
+    /// A heartbeat that another process has written since this node's claim.
+    fn rival<'h>(&self, heartbeats: &'h [Heartbeat]) -> Option<&'h Heartbeat> {
+        let silent = &self.claimed.as_ref()?.heartbeats;
+        heartbeats.iter().find(|it| it.writer != self.own.heartbeat().writer && !silent.contains(it))
     }
 }
