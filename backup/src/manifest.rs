@@ -40,6 +40,9 @@ pub struct Header {
     /// The names of the connectors that published to this broker.
     #[serde(default)]
     pub connectors: Vec<String>,
+    /// The identities of the databases beside which it was taken, by connector or subscription. Release 0.3.0 has none.
+    #[serde(default)]
+    pub databases: serde_json::Map<String, serde_json::Value>,
     /// A notice for each connector whose later events are not retained in the WAL.
     #[serde(default)]
     pub uncovered: Vec<String>,

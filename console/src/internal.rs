@@ -140,6 +140,9 @@ pub struct Backups {
     /// Whether that keeps a connector or a subscription from starting.
     #[serde(skip)]
     pub stops_connectors: bool,
+    /// Whether other backups at the destination prevent this broker's, or their automatic restore.
+    #[serde(skip)]
+    pub has_conflict: bool,
     /// Messages for an operator.
     pub problems: Vec<String>,
 }

@@ -3,9 +3,11 @@
 //! They run on their own threads, so a slow or hanging destination cannot take the broker's. The bound on the retained
 //! WAL is enforced outside them for the same reason.
 
+mod admission;
 pub(crate) mod control;
 pub(crate) mod empty;
 mod note;
+mod ownership;
 pub(crate) mod restored;
 mod runner;
 mod silence;
@@ -30,6 +32,7 @@ use tokio::task::JoinSet;
 
 use crate::config::{Configuration, Connector};
 use control::{Kind, Request, Update};
+use ownership::Databases;
 use restored::{ON_HOLD, Restored};
 use runner::Runner;
 pub(crate) use slots::Slots;
@@ -55,6 +58,7 @@ pub(crate) struct Prepared {
     store: Option<Store>,
     directory: PathBuf,
     restored: Option<Restored>,
+    databases: Databases,
     memory: Reservation,
     pacing: Pacing,
     state: watch::Sender<BackupState>,
@@ -97,6 +101,7 @@ impl Prepared {
             store,
             directory,
             restored,
+            databases: Databases::of(configuration),
             memory,
             pacing: Pacing::default(),
             state: watch::Sender::new(state),
@@ -120,12 +125,13 @@ impl Prepared {
         connectors: &[Connector],
     ) -> Result<(Arc<Slots>, Option<Backups>)> {
         if let Some(restored) = self.restored.take() {
+            restored.check_ownership(&self.databases, connectors, self.store.as_ref()).await?;
             restored.resume(broker, &self.directory, connectors).await?;
         }
         let slots = Arc::new(Slots::new(&self.config, connectors, Some(source(broker)), self.state.clone()));
         let Some(store) = self.store.take() else { return Ok((slots, None)) };
         if self.config.restores_if_empty && broker.replica_set().is_none() {
-            takeover::require_no_successor(&store, &source(broker)).await?;
+            takeover::require_no_successor(&store, &source(broker), &self.databases).await?;
         }
         let (runtime, mut tasks) = (self.runtime(&store)?, JoinSet::new());
         let (requests, receiver) = control::listen(&self.directory, &mut tasks);

@@ -7,6 +7,7 @@
 
 mod copies;
 mod error;
+mod identity;
 mod pause;
 mod rewind;
 
@@ -16,5 +17,6 @@ pub use copies::{
     slot_of_progress_topic, slot_use, uses_slot,
 };
 pub use error::SlotCopyError;
+pub use identity::{DatabaseIdentity, Kinship};
 pub use pause::{Pause, pause};
 pub use rewind::{Rewind, rewind_slot};

@@ -30,6 +30,9 @@ pub(super) fn problems(backups: &Backups, now_ms: i64) -> Vec<Problem> {
         return vec![hold.critical_if(backups.stops_connectors).warning_for(HOLD_TIME, 0)];
     }
     let mut problems = Vec::from_iter(backups.problems.iter().map(|error| codes::BACKUP_FAILING.of(subject, error)));
+    if backups.has_conflict {
+        return vec![codes::BACKUP_CONFLICT.of(subject, backups.problems.join("; "))];
+    }
     match backups.newest_ms {
         _ if backups.destination.is_none() => return problems,
         Some(newest_ms) if is_backup_overdue(newest_ms, interval, now_ms) => {

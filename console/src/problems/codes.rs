@@ -144,6 +144,9 @@ codes! {
         "Renew it, or remove it if it has been replaced.";
     BACKUP_FAILING = "backup-failing", Warning, "the last attempt was incomplete",
         "The last backup had an error or a warning.", "Remove the cause, and run `pillion backup now`.";
+    BACKUP_CONFLICT = "backup-conflict", Critical, "a lost volume would not be restored",
+        "The destination has another deployment's backups, or with `backup.restore=if-empty`, those of several data directories.",
+        "Give each deployment its own `backup.url`, or move the other folders that `pillion backup list` shows elsewhere.";
     BACKUP_OVERDUE = "backup-overdue", Warning, "the next one is overdue",
         "No backup was completed for two intervals and a minute.", "Run `pillion backup now` to see the cause.";
     BACKUP_WAL_MISSING = "backup-wal-missing", Warning, "a restore would lack its latest events",

@@ -6,6 +6,8 @@ use pillion_broker::internal::backup::BackupSource;
 use pillion_cdc::internal::backup::SlotCopy;
 use serde::{Deserialize, Serialize};
 
+use super::ownership::Identities;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Note {
     pub(super) history: String,
@@ -16,6 +18,9 @@ pub(super) struct Note {
     pub(super) began_ms: i64,
     /// The copies of the backup that was restored. They serve this history until it has its own.
     pub(super) inherited: Vec<SlotCopy>,
+    /// The databases of that backup, in the same way.
+    #[serde(default)]
+    pub(super) inherited_databases: Identities,
     /// `None` if release 0.2.0 began this history.
     pub(super) ancestors: Option<Vec<Ancestor>>,
     /// The destination that has its parent.
@@ -30,6 +35,7 @@ impl Note {
             stored: None,
             began_ms: now_ms(),
             inherited,
+            inherited_databases: Identities::new(),
             ancestors: Some(Vec::new()),
             restored_from: None,
         }

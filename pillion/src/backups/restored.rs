@@ -12,8 +12,9 @@ use pillion_broker::internal::backup::{Restore, source};
 use pillion_cdc::internal::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
 use serde::{Deserialize, Serialize};
 
-use super::empty;
 use super::note::Note;
+use super::ownership::{Databases, Identities, Ownership};
+use super::{admission, empty};
 use crate::config::Connector;
 use crate::own_broker;
 
@@ -32,6 +33,8 @@ pub(crate) struct Restored {
     connectors: Vec<String>,
     #[serde(default)]
     ancestors: Vec<Ancestor>,
+    #[serde(default)]
+    databases: Identities,
     url: Option<String>,
     /// Set while only `backup.restore` has used the directory, so that no client has written to it.
     #[serde(default)]
@@ -58,6 +61,7 @@ impl Chosen<'_> {
             number: entry.number,
             slots: serde_json::from_value(header.slots.clone().into())?,
             connectors: header.connectors.clone(),
+            databases: header.databases.clone(),
             ancestors: history.line(all),
             url: Some(store.destination().to_string()),
             is_automatic,
@@ -107,6 +111,24 @@ impl Restored {
         Ok(File::open(directory)?.sync_all()?)
     }
 
+    /// Fails if a person resumes another deployment's backup. Where the evidence is unclear, that person's word decides.
+    pub(super) async fn check_ownership(
+        &self,
+        databases: &Databases,
+        all: &[Connector],
+        store: Option<&Store>,
+    ) -> Result<()> {
+        let is_forced = all.iter().any(|it| it.config.adopt_slot || it.config.accept_timeline);
+        match (databases.own(&self.databases, &self.connectors, &self.slots).await, store) {
+            (Ok(Ownership::Foreign), _) if !is_forced => bail!(
+                "the backup was taken beside other databases, and the configured ones are newly set up. Check postgres.url \
+                 and backup.url. If these databases replace the backup's, add --adopt-slot"
+            ),
+            (Ok(Ownership::Own), _) | (_, None) => Ok(()),
+            (_, Some(store)) => admission::require_no_writer(store).await,
+        }
+    }
+
     /// Rewinds the connectors' slots, begins a new history and removes the mark. It can be repeated after a crash.
     pub(super) async fn resume(self, broker: &RunningBroker, directory: &Path, all: &[Connector]) -> Result<()> {
         let (cluster_id, mut connectors) = (source(broker).preview().await?.cluster_id, Vec::new());
@@ -139,8 +161,12 @@ impl Restored {
                 Rewind::Gap(gap) => bail!("cannot resume connector {name}: {gap}"),
             }
         }
-        let note =
-            Note { ancestors: Some(self.ancestors), restored_from: self.url, ..Note::with_new_history(self.slots) };
+        let note = Note {
+            ancestors: Some(self.ancestors),
+            restored_from: self.url,
+            inherited_databases: self.databases,
+            ..Note::with_new_history(self.slots)
+        };
         note.save(&source(broker)).await?;
         std::fs::remove_file(directory.join(FILE))?;
         File::open(directory)?.sync_all()?;

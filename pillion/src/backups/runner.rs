@@ -15,8 +15,10 @@ use pillion_cdc::internal::{Backoff, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use super::admission::{Admission, ForeignBackups};
 use super::control::{Kind, Request, Taken, Update};
 use super::note::Note;
+use super::ownership::{Databases, Identities};
 use super::slots::Slots;
 use super::{BackupState, Prepared, empty};
 
@@ -27,8 +29,17 @@ const CONNECTOR_WAIT: Duration = Duration::from_secs(10);
 const HOLD_MAX: Duration = Duration::from_secs(600);
 /// The least time before a backup that a slot's copy asks for.
 const EARLY_INTERVAL: Duration = Duration::from_secs(20);
+/// An unreachable database must not use up the time for the last backup.
+const LAST_IDENTITY_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, thiserror::Error)]
+#[error("this broker writes history {own}, but {fork}")]
+struct Fork {
+    own: String,
+    fork: String,
+}
 
 pub(super) struct Runner {
     config: BackupConfig,
@@ -38,6 +49,12 @@ pub(super) struct Runner {
     source: BackupSource,
     slots: Arc<Slots>,
     state: watch::Sender<BackupState>,
+    admission: Arc<Admission>,
+    databases: Databases,
+    /// Those of the newest backup.
+    identities: Identities,
+    /// [`Databases::sessions`] when the databases were last compared with `identities`.
+    checked_sessions: u64,
     uploader: Uploader,
     memory: Reservation,
     pacing: Pacing,
@@ -50,10 +67,14 @@ pub(super) struct Runner {
 
 impl Runner {
     pub(super) fn new(prepared: Prepared, store: Store, source: BackupSource, slots: Arc<Slots>) -> Self {
-        let Prepared { config, directory, state, memory, pacing, .. } = prepared;
+        let Prepared { config, directory, state, memory, pacing, databases, .. } = prepared;
         let heartbeat = super::heartbeat(&config, &store);
         let uploader = Uploader::new(store.clone(), String::new());
         Self {
+            admission: Arc::new(Admission::new(store.clone(), source.clone(), databases.clone())),
+            databases,
+            identities: Identities::new(),
+            checked_sessions: 0,
             config,
             directory,
             heartbeat,
@@ -72,9 +93,14 @@ impl Runner {
 
     pub(super) async fn run(self, terms: Terms, requests: mpsc::Receiver<Request>) {
         let heartbeat = self.heartbeat.clone();
+        let admission = Arc::clone(&self.admission);
         let beating = async {
             loop {
-                terms.run(super::keep_beating(&heartbeat)).await;
+                let term = async {
+                    admission.until_given(heartbeat.heartbeat()).await;
+                    super::keep_beating(&heartbeat).await
+                };
+                terms.run(term).await;
             }
         };
         tokio::join!(self.serve(&terms, requests), beating);
@@ -114,10 +140,10 @@ impl Runner {
             tokio::select! {
                 biased;
                 Some(received) = requests.recv(), if request.is_none() => request = Some(received),
-                () = sleep(remaining.min(10 * TICK)) => {}
+                () = sleep(remaining.min(2 * TICK)) => {}
             }
             let is_needed_early = !has_failed && last.elapsed() > EARLY_INTERVAL && self.slots.need_backup();
-            if request.is_some() || remaining.is_zero() || is_needed_early {
+            if request.is_some() || remaining.is_zero() || is_needed_early || !has_failed && self.is_outdated().await {
                 if !has_failed {
                     self.backoff = Backoff::default();
                 }
@@ -133,6 +159,13 @@ impl Runner {
                 }
             }
         }
+    }
+
+    /// Whether the newest backup would no longer be restored unattended.
+    async fn is_outdated(&mut self) -> bool {
+        let sessions = self.databases.sessions();
+        std::mem::replace(&mut self.checked_sessions, sessions) != sessions
+            && self.databases.have_changed(&self.identities).await
     }
 
     /// Takes one backup, expires old ones, reports the result, and returns whether the backup succeeded.
@@ -156,8 +189,13 @@ impl Runner {
         let expiry = expiry.filter(|error| failure.as_ref() != Some(error));
         let mut warnings = result.as_mut().map(|taken| std::mem::take(&mut taken.warnings)).unwrap_or_default();
         warnings.extend(expiry.map(|error| format!("old backups do not expire: {error}")));
-        if result.is_ok() && kind != Kind::Last {
-            warnings.extend(self.check_histories().await.err().map(|error| format!("{error:#}")));
+        let mut has_conflict = result.as_ref().is_err_and(anyhow::Error::is::<ForeignBackups>);
+        if result.is_ok()
+            && kind != Kind::Last
+            && let Err(error) = self.check_histories().await
+        {
+            has_conflict = self.config.restores_if_empty && error.is::<Fork>();
+            warnings.push(format!("{error:#}"));
         }
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         problems.extend(warnings.clone());
@@ -167,6 +205,7 @@ impl Runner {
             result.map_or_else(|_| Update::Failed(problems.join("\n")), |it| Update::Done(Taken { warnings, ..it }));
         self.state.send_modify(|status| {
             status.problems = problems;
+            status.has_conflict = has_conflict;
             match &update {
                 Update::Done(taken) => status.uploaded_bytes += taken.uploaded_bytes,
                 _ => status.failures += 1,
@@ -192,6 +231,7 @@ impl Runner {
             let unchecked = "the data directory is new, and its replication slots have not been checked yet";
             bail!(empty::reason(&self.directory).unwrap_or_else(|| unchecked.to_owned()));
         }
+        self.admission.require().await?;
         let (mut note, history) = self.read_history().await?;
         let (url, is_manual) = (self.store.destination().to_string(), matches!(kind, Kind::Manual | Kind::StartOver));
         if history.backups.is_empty()
@@ -211,6 +251,7 @@ impl Runner {
         self.uploader.limit(self.memory, self.pacing.clone());
         self.uploader.prepare(&preview, progress).await?;
         warnings.extend(self.uploader.memory_shortage());
+        let databases = self.identify_databases(kind).await;
         // The copies come before the cut, so that none is ahead of its connector's progress in the cut.
         let mut copies = self.slots.copy(&note, &preview.cluster_id, kind == Kind::Last).await;
         warnings.append(&mut copies.warnings);
@@ -225,6 +266,7 @@ impl Runner {
             leader_epoch: cut.leader_epoch,
             host: self.heartbeat.heartbeat().host.clone(),
             connectors: self.slots.own_names(),
+            databases,
             uncovered: self.uncovered.clone(),
             ancestors: note.ancestors.clone(),
             bytes: 0,
@@ -241,9 +283,14 @@ impl Runner {
         Ok(Taken { history, number, time_ms, bytes, uploaded_bytes, warnings })
     }
 
+    async fn identify_databases(&self, kind: Kind) -> Identities {
+        let limit = if kind == Kind::Last { LAST_IDENTITY_TIMEOUT } else { HOLD_MAX };
+        timeout(limit, self.databases.identify(&self.identities)).await.unwrap_or_else(|_| self.identities.clone())
+    }
+
     /// It follows a failure too, which may have left a slot's copy or a full destination.
     async fn clean_up(&mut self) -> Result<()> {
-        if !self.source.is_leader() {
+        if !self.source.is_leader() || !self.admission.is_given() {
             return Ok(());
         }
         let (note, history) = self.read_history().await?;
@@ -261,7 +308,7 @@ impl Runner {
         }
         let all = histories(&self.store).await?;
         if let Some(fork) = fork(&all) {
-            bail!("this broker writes history {}, but {fork}", note.history);
+            bail!(Fork { own: note.history, fork });
         }
         expire_ancestors(&self.store, &all, &note.history, self.config.retention)
             .await
@@ -303,6 +350,7 @@ impl Runner {
         self.state.send_modify(|status| {
             (status.newest_ms, status.bytes) = newest.as_ref().map(|(time, header)| (*time, header.bytes)).unzip();
         });
+        self.identities = newest.as_ref().map_or(&note.inherited_databases, |(_, header)| &header.databases).clone();
         let slots =
             newest.map(|(_, header)| serde_json::from_value::<Vec<SlotCopy>>(header.slots.into())).transpose()?;
         self.slots.keep_only(&note, slots.as_deref()).await;

@@ -13,8 +13,10 @@ use pillion_broker::{Broker, BrokerConfig};
 use pillion_cdc::internal::backup::SlotUse;
 use tokio::time::{sleep, timeout};
 
+use super::admission::ForeignBackups;
 use super::empty::{Guard, MARK};
 use super::note::Note;
+use super::ownership::{Databases, Ownership};
 use super::restored::{Chosen, Restored, with_advice};
 use super::silence::{self, Activity};
 use crate::config::Configuration;
@@ -52,16 +54,29 @@ pub(super) async fn existing_histories(store: &Store) -> Result<Vec<History>> {
 }
 
 /// Fails if another node took over while this directory was offline. If the destination is unreadable, a later backup reports the fork.
-pub(super) async fn require_no_successor(store: &Store, source: &BackupSource) -> Result<()> {
+pub(super) async fn require_no_successor(store: &Store, source: &BackupSource, databases: &Databases) -> Result<()> {
     let Ok(Ok(all)) = timeout(SUCCESSOR_TIMEOUT, histories(store)).await else { return Ok(()) };
     let own = Note::load(source).await?.history;
-    if let Some(superseded) = all.iter().find(|it| it.id == own).and_then(|it| it.superseded(&all)) {
+    let Some(own) = all.iter().find(|it| it.id == own) else { return Ok(()) };
+    if let Some(superseded) = own.superseded(&all)
+        && !has_foreign_successor(store, &all, own, databases).await.unwrap_or(false)
+    {
         bail!(
             "a restore has replaced this data directory: its {superseded}. Move the directory away, and the next start waits \
              for its successor or restores that. To read its last records, serve it with `pillion broker` without backup.url"
         );
     }
     Ok(())
+}
+
+/// Whether the databases are still those of history `own`, and its successor has run beside others.
+async fn has_foreign_successor(store: &Store, all: &[History], own: &History, databases: &Databases) -> Result<bool> {
+    for head in all.iter().filter(|it| it.superseded(all).is_none()) {
+        if databases.own_history(store, head).await? == Ownership::Own {
+            return Ok(false);
+        }
+    }
+    Ok(databases.own_history(store, own).await? == Ownership::Own)
 }
 
 impl<'a> Takeover<'a> {
@@ -75,6 +90,10 @@ impl<'a> Takeover<'a> {
     /// Succeeds if the directory has resumed, or there is nothing to restore. An error is the reason to wait.
     pub(super) async fn attempt(&mut self, guard: &Guard) -> Result<()> {
         let (all, activity, reason_to_wait) = self.observe().await?;
+        if !all.is_empty() && !self.owns_backups(&all).await? {
+            tracing::warn!("nothing is restored: {}", ForeignBackups(self.store.destination().to_string()));
+            return Ok(());
+        }
         if let Some(reason) = reason_to_wait {
             bail!(reason);
         }
@@ -135,6 +154,22 @@ impl<'a> Takeover<'a> {
         };
         let reason_to_wait = facts.reason_to_wait();
         Ok((all, activity, reason_to_wait))
+    }
+
+    /// False if this is a new deployment, which starts empty. Fails if a person has to decide.
+    async fn owns_backups(&self, all: &[History]) -> Result<bool> {
+        let (history, _) = Selection::default().find(self.store, all)?;
+        let evidence = match Databases::of(self.configuration).own_history(self.store, history).await? {
+            Ownership::Own => return Ok(true),
+            Ownership::Foreign if Restored::read(&self.broker.data_directory)?.is_none() => return Ok(false),
+            Ownership::Foreign => "the databases were replaced during the restore".to_owned(),
+            Ownership::Unproven(evidence) => evidence,
+        };
+        bail!(
+            "the backups at {} may be another deployment's, because {evidence}. If this is staging or a clone, give it its \
+             own backup.url. If the backups are its own, run `pillion restore`, and start once with --resume-after-restore",
+            self.store.destination()
+        )
     }
 
     async fn download(&self, guard: &Guard, all: &[History], history: &History, entry: &Entry) -> Result<()> {
