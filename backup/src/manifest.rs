@@ -43,6 +43,9 @@ pub struct Header {
     /// The identities of the databases beside which it was taken, by connector or subscription. Release 0.3.0 has none.
     #[serde(default)]
     pub databases: serde_json::Map<String, serde_json::Value>,
+    /// The slots whose connectors have `on.gap=recover` and an outbox, and so also continue from an older backup.
+    #[serde(default)]
+    pub recovering: Vec<String>,
     /// A notice for each connector whose later events are not retained in the WAL.
     #[serde(default)]
     pub uncovered: Vec<String>,

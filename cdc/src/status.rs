@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::postgres::Lsn;
-use crate::progress::Reached;
 use crate::progress::headers::ProgressHeaders;
+use crate::progress::{Progress, Reached};
 
 pub(crate) mod contexts;
 mod flow;
@@ -18,6 +18,7 @@ mod gap;
 mod lineage;
 mod schedule;
 mod stream;
+mod table_restore;
 mod tables;
 
 pub use flow::{Flow, Obstacle, flow};
@@ -25,6 +26,8 @@ pub use gap::{accepted_gap, dismiss_gap};
 pub(crate) use lineage::Lineage;
 pub use schedule::{ScheduleStatus, schedule_status, schedule_tables};
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
+pub(crate) use table_restore::PublishedRow;
+pub use table_restore::RestoreSource;
 pub(crate) use tables::TableCounters;
 pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
 
@@ -133,6 +136,7 @@ struct Shared {
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
     progress: ProgressHeaders,
+    table_restore: table_restore::TableRestore,
     lineage: lineage::SharedLineage,
     source: flow::SourcePosition,
     suspended_since_ms: watch::Sender<Option<i64>>,
@@ -238,6 +242,29 @@ impl Status {
         &self.shared.lineage
     }
 
+    pub(crate) fn table_restore(&self) -> &table_restore::TableRestore {
+        &self.shared.table_restore
+    }
+
+    /// Notes whether a recovery from this committed progress would find every later event without a person.
+    pub(crate) fn update_restore_source(&self, progress: &Progress) {
+        if !self.table_restore().is_enabled() {
+            return;
+        }
+        let source = self.progress().anchor().read(|anchor| {
+            let lacks_witness =
+                anchor.current.witnesses.is_empty() && progress.last_event_id.is_some() && !progress.is_recovering();
+            if anchor.has_events_without_rows() || lacks_witness {
+                RestoreSource::SlotCopy
+            } else if anchor.address.is_empty() {
+                RestoreSource::Undecided
+            } else {
+                RestoreSource::Table
+            }
+        });
+        self.table_restore().set_committed(source);
+    }
+
     pub(crate) fn source(&self) -> &flow::SourcePosition {
         &self.shared.source
     }
@@ -339,6 +366,7 @@ impl Status {
 
     pub(crate) fn committed(&self, reached: &Reached) {
         let shared = &*self.shared;
+        self.update_restore_source(&reached.progress);
         shared.dead_letters.fetch_add(reached.dead_letters, Ordering::Relaxed);
         shared.rows_skipped.fetch_add(reached.skipped, Ordering::Relaxed);
         shared.commits.fetch_add(1, Ordering::Relaxed);

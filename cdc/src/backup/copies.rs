@@ -9,7 +9,7 @@ use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{SlotState, slot_made_at, slot_state};
 use crate::progress::copy_name::{parse, prefix};
-use crate::status::{SlotSession, State};
+use crate::status::{RestoreSource, SlotSession, State};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -82,6 +82,30 @@ pub async fn slot_use(config: &ConnectorConfig, limit: Duration) -> Result<SlotU
 /// Whether the connector reads from a slot, which a polling one does not.
 pub fn uses_slot(config: &ConnectorConfig) -> bool {
     config.source_options.mode != SourceMode::Polling
+}
+
+/// Whether it fills a gap from its outbox by itself.
+pub fn recovers(config: &ConnectorConfig) -> bool {
+    uses_slot(config) && config.kafka.recovers && !config.capture.is_enabled()
+}
+
+/// Whether its settings let a recovery take the place of the copies. Pruning by a row's own time could delete a row that was
+/// published after the newest backup.
+pub fn can_restore_from_table(config: &ConnectorConfig) -> bool {
+    let keeps_rows = config.kafka.outbox_retention.is_none() || config.kafka.retains_from_publication;
+    recovers(config) && keeps_rows
+}
+
+/// Applies `backup.slot.copies=if-needed` to a connector that has not started yet.
+pub fn prefer_table(config: &ConnectorConfig) {
+    if can_restore_from_table(config) {
+        config.status.table_restore().enable();
+    }
+}
+
+/// Whether the next backup needs a copy of the slot.
+pub fn restore_source(config: &ConnectorConfig) -> RestoreSource {
+    config.status.table_restore().source()
 }
 
 /// Whether this process has taken the slot and is publishing from it.

@@ -21,7 +21,7 @@ pub enum SlotCopyError {
     NotACopy(String),
     /// `max_replication_slots` is reached.
     #[error(
-        "PostgreSQL has no free replication slot, and backups need two for each connector. Raise max_replication_slots and restart PostgreSQL, or drop an unused slot"
+        "PostgreSQL has no free replication slot, and a connector whose slot is copied needs three in all. Raise max_replication_slots and restart PostgreSQL, or drop an unused slot"
     )]
     NoFreeSlot,
     /// Another process streams from the slot.

@@ -11,10 +11,11 @@ mod identity;
 mod pause;
 mod rewind;
 
+pub use crate::status::RestoreSource;
 pub(crate) use copies::read as read_copies;
 pub use copies::{
-    RetainedCopy, SlotCopy, SlotUse, copy_slot, drop_copy, is_copy_of, is_streaming, list_copies,
-    slot_of_progress_topic, slot_use, uses_slot,
+    RetainedCopy, SlotCopy, SlotUse, can_restore_from_table, copy_slot, drop_copy, is_copy_of, is_streaming,
+    list_copies, prefer_table, recovers, restore_source, slot_of_progress_topic, slot_use, uses_slot,
 };
 pub use error::SlotCopyError;
 pub use identity::{DatabaseIdentity, Kinship};

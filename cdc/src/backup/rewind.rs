@@ -15,7 +15,7 @@ use crate::postgres::profile::Profile;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, server};
 use crate::preflight::{self, SlotState, slot_state};
-use crate::progress::{Progress, RESTORE_GUIDE, SourceName, claim, repair_advice};
+use crate::progress::{DatabaseNote, Progress, RESTORE_GUIDE, SourceName, repair_advice};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::setup;
 use crate::source::Resume;
@@ -48,7 +48,7 @@ pub async fn rewind_slot(config: &ConnectorConfig, copies: &[SlotCopy]) -> Resul
     }
     match within(TIMEOUT, rewind(config, copies).boxed()).await? {
         // The connector fills the gap from the table, or fails with the reason.
-        Rewind::Gap(_) if config.kafka.recovers && !config.capture.is_enabled() => Ok(Rewind::Complete),
+        Rewind::Gap(_) if copies::recovers(config) => Ok(Rewind::Complete),
         outcome => Ok(outcome),
     }
 }
@@ -74,7 +74,12 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     let slot = inactive_slot(&control, &config.slot).await?;
     let connected = server::connect(control.url(), &config.slot).await;
     let server = connected.map_err(|error| SlotCopyError::Postgres(causes::text(&error)))?.0;
-    let progress = restored_progress(config, &server.system_id).await?;
+    let (progress, former) = restored_progress(config, &server.system_id).await?;
+    let recovers = copies::recovers(config);
+    if recovers && let Some(former) = former {
+        // The recovery finds out whether this server has replaced that one.
+        return restored_progress(config, &former).await.map(|_| Rewind::Complete);
+    }
     let (own, foreign): (Vec<_>, Vec<_>) = copies
         .iter()
         .filter(|copy| copy.slot == config.slot && copies::is_copy_of(&config.slot, &copy.name))
@@ -86,8 +91,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     };
     if let Some(other) = foreign.first().filter(|_| own.is_empty() && progress.is_none()) {
         let (was, is) = (&other.system_id, &server.system_id);
-        if config.kafka.recovers && !config.capture.is_enabled() {
-            // The recovery finds out whether this server has replaced that one.
+        if recovers {
             return restored_progress(config, was).await.map(|_| Rewind::Complete);
         }
         return other_server(format!("the backup is of database system {was}, but the server is system {is}"));
@@ -110,7 +114,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
             if config.kafka.recovers
                 && let Ok(now) = sample(&control).await
             {
-                claim::store(&control, &config.slot, now.time_ms).await;
+                DatabaseNote::Claim.store(&control, &config.slot, now.time_ms).await;
             }
         }
         if config.delivery == Delivery::AtLeastOnce {
@@ -141,10 +145,14 @@ async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState
     }
 }
 
-/// Takes the transactional id as a start does, which completes a commit that the cut has interrupted.
-async fn restored_progress(config: &ConnectorConfig, system_id: &str) -> Result<Option<Progress>, SlotCopyError> {
+/// Takes the transactional id as a start does, which completes a commit that the cut has interrupted. Returns the
+/// progress, or else the database system that this one may have replaced.
+async fn restored_progress(
+    config: &ConnectorConfig,
+    system_id: &str,
+) -> Result<(Option<Progress>, Option<String>), SlotCopyError> {
     if config.delivery == Delivery::AtLeastOnce {
-        return Ok(None);
+        return Ok((None, None));
     }
     let source = SourceName { system_id: system_id.to_owned(), slot: config.slot.clone() };
     let connected = KafkaCluster::new(config).connect(&source).await;
@@ -157,8 +165,9 @@ async fn restored_progress(config: &ConnectorConfig, system_id: &str) -> Result<
         let committed = async { publisher.commit(progress).await?.await }.await;
         committed.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     }
+    let former = publisher.other_system().map(str::to_owned);
     publisher.close().await;
-    Ok(progress)
+    Ok((progress, former))
 }
 
 /// The entry whose copy this server has. If clones cannot be told apart, the earliest position skips nothing.

@@ -151,6 +151,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         let is_adopted = may_adopt && publisher.progress().is_some_and(|stored| stored.slot_limit() < confirmed);
         let beginning = Beginning { confirmed, published: published.clone(), published_to, is_adopted };
         start::set_mark(&self.config, &server, publisher.progress(), &published);
+        self.config.status.update_restore_source(&published);
         self.config.status.set_state(State::Streaming);
         self.config.status.add_session();
         let mut stream = Stream::start(via, (session, beginning), (&mut publisher, &mut self.broker), refusals);

@@ -34,6 +34,9 @@ pub(crate) struct Anchor {
     pub(crate) earlier: Point,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_messages: bool,
+    /// Whether the table has been found to lack a recent event.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_rows: bool,
     /// Whether the broker was restored, so that the slot is expected to be ahead.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_restored: bool,
@@ -76,6 +79,11 @@ pub(crate) struct Sample {
 }
 
 impl Anchor {
+    /// Whether the service sends events that the table cannot bring back.
+    pub(crate) fn has_events_without_rows(&self) -> bool {
+        self.has_messages || self.lacks_rows
+    }
+
     /// The anchor of a progress record. One that cannot be read counts as missing.
     pub(crate) fn of(headers: &[Header]) -> Option<Anchor> {
         serde_json::from_slice(headers.iter().find(|header| &*header.key == HEADER)?.value.as_deref()?).ok()
@@ -174,6 +182,14 @@ impl SharedAnchor {
 
     pub(super) fn set_recoveries(&self, count: u32) {
         self.0.lock().anchor.recoveries = count;
+    }
+
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Anchor) -> T) -> T {
+        read(&self.0.lock().anchor)
+    }
+
+    pub(super) fn mark_lacking_rows(&self) {
+        self.0.lock().anchor.lacks_rows = true;
     }
 
     pub(crate) fn add_message(&self) {

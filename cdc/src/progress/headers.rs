@@ -81,6 +81,12 @@ impl ProgressHeaders {
         self.anchor.mark_restored();
     }
 
+    /// The service has deleted the row of a recent event.
+    pub(crate) fn row_deleted(&self) {
+        self.anchor.mark_lacking_rows();
+        self.gap.request_commit();
+    }
+
     /// A recovery begins to publish.
     pub(crate) fn recovering(&self, recovery: Recovering) {
         if !recovery.may_skip_rows {
@@ -112,7 +118,8 @@ impl ProgressHeaders {
     /// A recovery has published everything up to `last_rows`, and the stream continues at `anchor`.
     pub(crate) fn recovered(&self, anchor: Anchor, last_rows: &Witnesses) {
         let recoveries = anchor.recoveries + 1;
-        self.anchor.set(Some(anchor));
+        let lacks_rows = self.anchor.read(|it| it.lacks_rows);
+        self.anchor.set(Some(Anchor { lacks_rows, ..anchor }));
         for (table, last) in last_rows {
             self.anchor.add_row(table, last.id.as_bytes(), last.xid, last.time_ms);
         }

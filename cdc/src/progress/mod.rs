@@ -8,8 +8,8 @@
 //! Invariant: a slot is never confirmed beyond a committed progress record.
 
 pub(crate) mod anchor;
-pub(crate) mod claim;
 pub(crate) mod copy_name;
+mod database_note;
 pub(crate) mod delta;
 pub(crate) mod gap;
 pub(crate) mod headers;
@@ -30,6 +30,7 @@ use bytes::Bytes;
 
 use crate::postgres::{Lsn, ServerIdentity};
 
+pub(crate) use database_note::DatabaseNote;
 pub use overlap::Divergence;
 pub(crate) use overlap::Overlap;
 pub(crate) use reading::{ReadingError, read};

@@ -55,6 +55,8 @@ pub(super) struct Runner {
     identities: Identities,
     /// [`Databases::sessions`] when the databases were last compared with `identities`.
     checked_sessions: u64,
+    /// Whether the last attempt could not copy a slot, as during a recovery.
+    lacks_copy: bool,
     uploader: Uploader,
     memory: Reservation,
     pacing: Pacing,
@@ -75,6 +77,7 @@ impl Runner {
             databases,
             identities: Identities::new(),
             checked_sessions: 0,
+            lacks_copy: false,
             config,
             directory,
             heartbeat,
@@ -114,7 +117,7 @@ impl Runner {
                 Some(request) = requests.recv() => Some(request),
             };
             // A member shows as the leader shortly before its term begins, and must not refuse a request then.
-            let (elected, is_ready) = (Instant::now(), || terms.is_leader() && self.slots.are_streaming());
+            let (elected, is_ready) = (Instant::now(), || terms.is_leader() && self.slots.are_ready());
             while self.source.is_leader() && !is_ready() && elected.elapsed() < CONNECTOR_WAIT {
                 request = request.or_else(|| requests.try_recv().ok());
                 if request.as_ref().is_some_and(|it| it.kind == Kind::Last) {
@@ -164,8 +167,9 @@ impl Runner {
     /// Whether the newest backup would no longer be restored unattended.
     async fn is_outdated(&mut self) -> bool {
         let sessions = self.databases.sessions();
-        std::mem::replace(&mut self.checked_sessions, sessions) != sessions
-            && self.databases.have_changed(&self.identities).await
+        let has_new_session = std::mem::replace(&mut self.checked_sessions, sessions) != sessions;
+        self.slots.have_new_source()
+            || has_new_session && (self.lacks_copy || self.databases.have_changed(&self.identities).await)
     }
 
     /// Takes one backup, expires old ones, reports the result, and returns whether the backup succeeded.
@@ -254,6 +258,7 @@ impl Runner {
         let databases = self.identify_databases(kind).await;
         // The copies come before the cut, so that none is ahead of its connector's progress in the cut.
         let mut copies = self.slots.copy(&note, &preview.cluster_id, kind == Kind::Last).await;
+        self.lacks_copy = !copies.warnings.is_empty();
         warnings.append(&mut copies.warnings);
         self.uncovered = self.slots.uncovered(&preview);
         drop(preview);
@@ -267,6 +272,7 @@ impl Runner {
             host: self.heartbeat.heartbeat().host.clone(),
             connectors: self.slots.own_names(),
             databases,
+            recovering: self.slots.recovering(),
             uncovered: self.uncovered.clone(),
             ancestors: note.ancestors.clone(),
             bytes: 0,
@@ -283,7 +289,8 @@ impl Runner {
         Ok(Taken { history, number, time_ms, bytes, uploaded_bytes, warnings })
     }
 
-    async fn identify_databases(&self, kind: Kind) -> Identities {
+    async fn identify_databases(&mut self, kind: Kind) -> Identities {
+        self.checked_sessions = self.databases.sessions();
         let limit = if kind == Kind::Last { LAST_IDENTITY_TIMEOUT } else { HOLD_MAX };
         timeout(limit, self.databases.identify(&self.identities)).await.unwrap_or_else(|_| self.identities.clone())
     }

@@ -14,7 +14,8 @@ use pillion_backup::{BackupConfig, now_ms};
 use pillion_broker::internal::backup::{BackupSource, Cut, PendingCut};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::backup::{
-    SlotCopy, SlotCopyError, copy_slot, drop_copy, is_streaming, list_copies, pause, slot_of_progress_topic, uses_slot,
+    RestoreSource, SlotCopy, SlotCopyError, copy_slot, drop_copy, is_streaming, list_copies, pause, prefer_table,
+    recovers, restore_source, slot_of_progress_topic, uses_slot,
 };
 use pillion_console::internal::BackupWal;
 use tokio::sync::watch;
@@ -50,6 +51,8 @@ struct Connector {
     current: Mutex<Vec<SlotCopy>>,
     /// Set if the connector missed the last backup, or its copy is gone or nears the bound.
     needs_backup: AtomicBool,
+    /// Its source at the last attempt.
+    backed_up_source: Mutex<RestoreSource>,
 }
 
 /// The copies for one backup, in the order of the connectors.
@@ -65,6 +68,9 @@ impl Slots {
         source: Option<BackupSource>,
         state: watch::Sender<BackupState>,
     ) -> Self {
+        if backups.prefers_tables && backups.destination.is_some() {
+            connectors.iter().for_each(|connector| prefer_table(&connector.config));
+        }
         let connector = |it: &config::Connector| Connector {
             name: it.name().to_owned(),
             config: it.config.clone(),
@@ -72,6 +78,7 @@ impl Slots {
             was_copied: false.into(),
             current: Mutex::default(),
             needs_backup: false.into(),
+            backed_up_source: Mutex::default(),
         };
         Self {
             connectors: connectors.iter().map(connector).collect(),
@@ -87,6 +94,21 @@ impl Slots {
         self.connectors.iter().all(|it| !uses_slot(&it.config) || is_streaming(&it.config))
     }
 
+    /// Whether a backup now could be restored without a person.
+    pub(super) fn are_ready(&self) -> bool {
+        self.are_streaming() && self.connectors.iter().all(|it| restore_source(&it.config) != RestoreSource::Undecided)
+    }
+
+    /// Whether a connector has begun or ceased to need a copy since the last attempt.
+    pub(super) fn have_new_source(&self) -> bool {
+        self.streaming().any(|it| restore_source(&it.config) != *it.backed_up_source.lock())
+    }
+
+    /// The slots whose connectors fill a gap by themselves.
+    pub(super) fn recovering(&self) -> Vec<String> {
+        self.connectors.iter().filter(|it| recovers(&it.config)).map(|it| it.config.slot.clone()).collect()
+    }
+
     /// The connectors that publish to this broker, or did so at the newest backup.
     pub(super) fn own_names(&self) -> Vec<String> {
         let is_own = |it: &&Connector| it.is_own.get().copied().unwrap_or_else(|| !it.current.lock().is_empty());
@@ -100,6 +122,7 @@ impl Slots {
             let reason = match is_own.get() {
                 Some(false) => "it publishes to another cluster",
                 _ if !uses_slot(config) => "it polls, so its rows must stay in the outbox",
+                _ if !needs_copy(config) => continue,
                 _ if self.bytes_max == 0 => "backup.slot.max.bytes is 0",
                 _ => continue,
             };
@@ -127,17 +150,25 @@ impl Slots {
     /// Copies each slot. Where that fails or the connectors have stopped, the newest backup's copy also serves the next one.
     pub(super) async fn copy(&self, note: &Note, cluster_id: &str, have_stopped: bool) -> Copies {
         let mut made = Copies { copies: Vec::new(), warnings: Vec::new() };
-        for Connector { name, config, is_own, was_copied, current, needs_backup } in &self.connectors {
+        for Connector { name, config, is_own, was_copied, current, needs_backup, backed_up_source } in &self.connectors
+        {
             if !have_stopped
                 && is_own.get().is_none()
                 && let Some(id) = own_broker::cluster_id_of(config).await
             {
                 is_own.get_or_init(|| id == cluster_id);
             }
-            let is_covered = self.bytes_max > 0 && uses_slot(config) && is_own.get() != Some(&false);
+            let source = restore_source(config);
+            *backed_up_source.lock() = source;
+            let is_covered = source != RestoreSource::Table
+                && self.bytes_max > 0
+                && uses_slot(config)
+                && is_own.get() != Some(&false);
             needs_backup.store(is_covered && !is_streaming(config), Ordering::Relaxed);
             let mut copies = if is_covered { current.lock().clone() } else { Vec::new() };
-            if is_covered && !have_stopped {
+            if source != RestoreSource::SlotCopy {
+                was_copied.store(false, Ordering::Relaxed);
+            } else if is_covered && !have_stopped {
                 let copy = match is_own.get() {
                     Some(_) => copy_slot(config, &note.history, note.number).await.map_err(|error| error.to_string()),
                     None => Err("its brokers do not respond".to_owned()),
@@ -195,7 +226,7 @@ impl Slots {
             for (connector, may_have_copies) in self.connectors.iter().zip(&mut may_have_copies) {
                 if !uses_slot(&connector.config) || !is_streaming(&connector.config) {
                     *may_have_copies = true;
-                } else if *may_have_copies || self.takes_backups {
+                } else if *may_have_copies || self.takes_backups && needs_copy(&connector.config) {
                     match self.check(connector).await {
                         Ok(has_copies) => *may_have_copies = has_copies,
                         Err(error) => {
@@ -237,11 +268,17 @@ impl Slots {
         if !wal.covers_newest && connector.was_copied.load(Ordering::Relaxed) {
             connector.needs_backup.store(true, Ordering::Relaxed);
         }
-        if self.takes_backups && self.bytes_max > 0 && connector.is_own.get() == Some(&true) {
+        if !needs_copy(&connector.config) {
+            self.state.send_if_modified(|status| status.wal.remove(&connector.name).is_some());
+        } else if self.takes_backups && self.bytes_max > 0 && connector.is_own.get() == Some(&true) {
             self.state.send_modify(|status| status.wal.extend([(connector.name.clone(), wal)]));
         }
         Ok(!copies.is_empty())
     }
+}
+
+fn needs_copy(config: &ConnectorConfig) -> bool {
+    restore_source(config) == RestoreSource::SlotCopy
 }
 
 impl Connector {

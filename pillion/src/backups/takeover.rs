@@ -98,12 +98,14 @@ impl<'a> Takeover<'a> {
             bail!(reason);
         }
         if all.is_empty() {
+            // Without copies, a used slot is the only trace that backups leave in the database.
+            let trace = if self.configuration.backup.prefers_tables { SlotUse::Read } else { SlotUse::BackedUp };
             let had_backups = self.broker.data_directory.join("meta.properties").exists()
-                || activity.heartbeats.is_empty() && matches!(guard.evidence().await, Ok(SlotUse::BackedUp));
+                || activity.heartbeats.is_empty() && guard.evidence().await.is_ok_and(|it| it >= trace);
             ensure!(
                 !had_backups,
-                "backups were taken, but {} has none; check backup.url, and that its volume is mounted. Only if they are \
-                 lost, run `pillion recover`",
+                "an earlier data directory should have left backups, but {} has none; check backup.url, and that its volume \
+                 is mounted. Only if there are none, run `pillion recover`",
                 self.store.destination()
             );
             return Ok(());

@@ -75,9 +75,10 @@ impl Arguments {
         drop(progress);
 
         let is_newest = history.backups.last() == Some(entry);
-        let older = "this is not the newest backup, so connectors cannot publish the later events by themselves; see \
-                     docs/backups.md#restore-an-older-backup";
-        let older = (!is_newest && !header.slots.is_empty()).then(|| older.to_owned());
+        let older = "this is not the newest backup, so connectors cannot publish the later events by themselves, \
+                     except for outboxes with on.gap=recover; see docs/backups.md#restore-an-older-backup";
+        let needs_copy = header.slots.iter().any(|copy| header.recovering.iter().all(|slot| copy["slot"] != **slot));
+        let older = (!is_newest && needs_copy).then(|| older.to_owned());
         let skipped = "the skipped records are gone; publish them again with `pillion outbox republish` or `pillion cdc snapshot`";
         let skipped = self.skip.first().map(|_| skipped.to_owned());
         let warnings: Vec<String> = history

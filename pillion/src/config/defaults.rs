@@ -29,6 +29,11 @@ enum Value {
 
 pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
     NewerDefault {
+        key: "backup.slot.copies",
+        value: Value::Fixed("if-needed"),
+        effect: "With `on.gap=recover`, backups of an outbox that keeps its rows need no further replication slots.",
+    },
+    NewerDefault {
         key: "log.retention.basis",
         value: Value::Fixed("append"),
         effect: "A record stays in its topic for the whole retention time, even if its timestamp is old.",

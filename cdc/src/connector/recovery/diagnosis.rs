@@ -12,8 +12,8 @@ use crate::connector::start;
 use crate::postgres::quoting::array;
 use crate::postgres::{ServerIdentity, server};
 use crate::preflight;
+use crate::progress::DatabaseNote;
 use crate::progress::anchor::{Anchor, Point, Witnesses};
-use crate::progress::claim;
 use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
 use crate::source::polling::{self, identity};
@@ -58,7 +58,7 @@ impl Diagnosis {
         });
         let mut diagnosis = Self::new(attempt, &outbox, server, stored, cause.to_string(), has_lost_commits).await?;
         if let Some(anchor) = diagnosis.anchor.as_ref().filter(|it| !it.is_restored && !it.address.is_empty())
-            && (was_read || claim::load(control, &config.slot).await? > anchor.current.horizon.time_ms)
+            && (was_read || DatabaseNote::Claim.load(control, &config.slot).await? > anchor.current.horizon.time_ms)
         {
             diagnosis.assessment.doubts.insert(0, Doubt::StaleBroker);
         }

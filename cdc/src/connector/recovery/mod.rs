@@ -41,7 +41,7 @@ use crate::postgres::{Control, Lsn};
 use crate::progress::anchor::{Anchor, Point, Sample};
 use crate::progress::gap::Gap;
 use crate::progress::headers::Recovering;
-use crate::progress::{Progress, SourceName, claim};
+use crate::progress::{DatabaseNote, Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::try_lock;
@@ -53,6 +53,9 @@ pub use error::RecoveryError;
 use error::Result;
 use outbox::Outbox;
 use slot::NewSlot;
+
+const EVENTS_WITHOUT_ROWS: &str =
+    "the topics may lack events that have no row, because the service emits logical messages or deletes outbox rows";
 
 /// The work of a recovery, or its result.
 #[derive(Debug, Clone, Serialize)]
@@ -212,11 +215,20 @@ impl<'a> Attempt<'a> {
         if outbox.find(&diagnosis.assessment.witnesses).await?.len() < diagnosis.assessment.witnesses.len() {
             return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
         }
-        let comparison = Comparison::of(self, &outbox, diagnosis).await?;
+        let mut comparison = Comparison::of(self, &outbox, diagnosis).await?;
+        let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
+        if anchor.is_restored && !anchor.has_events_without_rows() {
+            // The first such event may have followed the backup, or the loss of the broker.
+            anchor.lacks_rows = DatabaseNote::EventsWithoutRows.load(&self.control, &config.slot).await? > 0
+                || probe::has_events_without_rows(self, &outbox, Lsn::new(sample.lsn)).await?;
+        }
+        if anchor.lacks_rows {
+            comparison.plan.risks.push(EVENTS_WITHOUT_ROWS.to_owned());
+        }
         let Plan { cause, doubts, missing_rows, .. } = &comparison.plan;
         let cautions = comparison.plan.cautions();
         status.progress().recovering(Recovering {
-            anchor: diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor()),
+            anchor,
             report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),
             next_xid: sample.next_xid.cast_signed(),
             may_skip_rows: comparison.has_held_rows || doubts.iter().any(Doubt::may_skip_rows),
@@ -280,7 +292,7 @@ impl<'a> Attempt<'a> {
         };
         config.status.progress().recovered(anchor, &comparison.last_rows);
         commit(publisher, &progress).await?;
-        claim::store(&self.control, &config.slot, slot.sample.time_ms).await;
+        DatabaseNote::Claim.store(&self.control, &config.slot, slot.sample.time_ms).await;
         Ok(())
     }
 

@@ -143,12 +143,9 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             && !self.writer.sent().is_read_from_table()
             && let Some(id) = &position.id
         {
-            self.via.config.status.progress().anchor().add_row(
-                &position.table,
-                id,
-                self.reader.transaction_id(),
-                time_ms,
-            );
+            let status = &self.via.config.status;
+            status.table_restore().add_row(&position.table, id, self.reader.transaction_id());
+            status.progress().anchor().add_row(&position.table, id, self.reader.transaction_id(), time_ms);
         }
         match routed {
             Ok(event) if may_be_refused(&event) => {
@@ -191,6 +188,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return Ok(());
         }
         self.via.config.status.progress().anchor().add_message();
+        self.via.config.status.table_restore().request_check();
         if let Some(slot) = self.reader.other_message_publisher().await? {
             return Err(Ended::Fatal(shared_prefix(&self.via.config.message_prefix, &slot)));
         }

@@ -2,6 +2,7 @@
 
 mod demoted;
 pub(crate) mod recovery;
+mod row_watch;
 mod session;
 mod stall;
 mod table_watch;

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LOG_TARGET;
+use super::row_watch::RowWatch;
 use super::table_watch::TableWatch;
 use crate::catalog::{Candidate, Catalog, Lookup, Membership, RelationQuery, Selection, Tracker};
 use crate::config::ConnectorConfig;
@@ -144,6 +145,7 @@ pub(super) struct Monitor {
     walsender_pid: i32,
     server_lsn: Arc<AtomicU64>,
     warning: RetentionWarning,
+    rows: RowWatch,
     /// A catalog that was read while nothing was writing. It is current until this transaction id is assigned.
     catalog: Option<(u64, Catalog)>,
 }
@@ -157,7 +159,17 @@ impl Monitor {
         walsender_pid: i32,
     ) -> Monitor {
         let (config, server_lsn, warning) = (Arc::clone(config), Arc::default(), RetentionWarning::default());
-        Monitor { control, config, shared, stream, walsender_pid, server_lsn, warning, catalog: None }
+        Monitor {
+            rows: RowWatch::new(&config),
+            control,
+            config,
+            shared,
+            stream,
+            walsender_pid,
+            server_lsn,
+            warning,
+            catalog: None,
+        }
     }
 
     async fn run(mut self, mut requests: mpsc::Receiver<Request>, fail: watch::Sender<Option<String>>) -> Monitor {
@@ -174,6 +186,11 @@ impl Monitor {
                     Some(request) => self.respond(request).await,
                     None => return self,
                 },
+                () = self.rows.until_due() => {
+                    // The next check ends the session if the server does not respond.
+                    let _ = timeout(INTERVAL, self.rows.check(&self.control)).await;
+                    Ok(())
+                }
             };
             if let Err(reason) = outcome {
                 fail.send_replace(Some(reason));
@@ -271,6 +288,7 @@ impl Monitor {
             };
             failure = preflight::published(&catalog, &source).into_iter().next();
             if failure.is_none() {
+                self.rows.update_tables(&self.control, &catalog).await?;
                 if let Ok(sample) = sample {
                     super::recovery::check_joined_tables(&self.control, &self.config, &catalog, sample).await;
                     status.progress().anchor().add_sample(sample);
