@@ -65,6 +65,7 @@ pub use status::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
+    pub use crate::admin::capacity::ServerUsers;
     pub use crate::admin::doctor::activity::{Activity, activity, blocking_row};
     pub use crate::admin::prune::retention::{PruneReport, outbox_retention, prune_expired, prune_on_request};
     pub use crate::admin::republish::{republish_row, republishes_older};

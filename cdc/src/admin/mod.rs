@@ -1,6 +1,7 @@
 //! The commands that run beside a connector: doctor, status, prune, republish, audit and writing dead letters back.
 
 pub(crate) mod audit;
+pub(crate) mod capacity;
 pub(crate) mod coverage;
 pub(crate) mod dead_letter;
 pub(crate) mod doctor;

@@ -1,5 +1,6 @@
 //! `pillion setup`: does the work of the three `init` commands for every database of a configuration.
 
+mod capacity;
 mod database;
 
 use std::io::{IsTerminal, Write};
@@ -9,6 +10,7 @@ use clap::Args;
 use pillion_cdc::PostgresUrl;
 use serde_json::json;
 
+use self::capacity::Copies;
 use self::database::{Database, Roles, UNSET_HOST};
 use super::flags::ConfigurationFlags;
 use super::outbox::init::{CHECK_SLOT, Part, select};
@@ -51,18 +53,22 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        process::run(Kind::Tool, self.set_up(self.databases()?))
+        let (all, copies) = self.databases()?;
+        process::run(Kind::Tool, self.set_up(&all, copies))
     }
 
-    async fn set_up(&self, databases: Vec<Database>) -> Result<()> {
+    async fn set_up(&self, all: &[Database], copies: Copies) -> Result<()> {
+        let is_chosen = |it: &&Database| self.names.is_empty() || self.names.iter().any(|name| it.names.contains(name));
+        let databases = Vec::from_iter(all.iter().filter(is_chosen));
         let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
         let (mut stdout, mut documents) = (std::io::stdout(), Vec::new());
         if self.apply {
+            capacity::warn_of_shortages(&databases, all, copies, roles.pillion).await;
             for database in &databases {
                 database.check(roles).await.with_context(|| database.title())?;
             }
         } else if databases.len() > 1 && !self.json && !stdout.is_terminal() {
-            let names = Vec::from_iter(databases.iter().map(Database::title)).join(", ");
+            let names = Vec::from_iter(databases.iter().map(|it| it.title())).join(", ");
             bail!("each database needs its own SQL. Add --apply, or name one of: {names}");
         }
         for database in &databases {
@@ -89,16 +95,22 @@ impl Arguments {
     }
 
     /// Those with connectors come first, so that the role is created with the right to replicate.
-    fn databases(&self) -> Result<Vec<Database>> {
+    fn databases(&self) -> Result<(Vec<Database>, Copies)> {
         ensure!(!self.configuration.config.is_empty(), "pass --config FILE; `pillion init` writes such a file");
         let mut layers = self.configuration.command_layers(|_| {});
         layers.replace_databases(|it| Some(format!("postgresql://{}@{UNSET_HOST}/{}", it.unset?, it.name)));
+        let has_backups = layers.value(config::BACKUP_URL).is_some_and(|url| !url.is_empty());
         layers.ignore_unset(|key| {
             let is_brokers = config::keys().iter().any(|it| it.name == key && it.part != config::Part::Connector);
             !is_brokers || (key == CLUSTER_POSTGRES && self.apply)
         });
         let arbiter = layers.value(CLUSTER_POSTGRES).map(str::parse::<PostgresUrl>);
         let configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
+        let copies = match &configuration.backup {
+            backup if !has_backups || backup.slot_bytes_max == 0 => Copies::Never,
+            backup if backup.prefers_tables => Copies::IfNeeded,
+            _ => Copies::Always,
+        };
         let mut all = Vec::new();
         for connector in configuration.connectors {
             Database::among(&mut all, &connector.config.postgres, connector.name()).connectors.push(connector.config);
@@ -111,7 +123,6 @@ impl Arguments {
         }
         let known = Vec::from_iter(all.iter().flat_map(|database| database.names.clone()));
         ensure!(self.names.iter().all(|it| known.contains(it)), "unknown name; the file has {}", known.join(", "));
-        all.retain(|database| self.names.is_empty() || self.names.iter().any(|name| database.names.contains(name)));
-        Ok(all)
+        Ok((all, copies))
     }
 }

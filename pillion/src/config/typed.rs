@@ -212,10 +212,10 @@ impl Reader {
         value.parse().map_err(|error| self.problems.push(format!("cluster.postgres ({origin}): {error}"))).ok()
     }
 
-    /// Without a broker and its data directory, only the bound on the slots' copies applies.
+    /// Without a broker and its data directory, only the settings of the slots' copies apply.
     fn backup(&mut self, data_directory: Option<&Path>) -> BackupConfig {
         let mut config = BackupConfig::default();
-        let rows = backup_settings().filter(|row| data_directory.is_some() || row.name == "backup.slot.max.bytes");
+        let rows = backup_settings().filter(|row| data_directory.is_some() || row.name.starts_with("backup.slot."));
         for (key, setting) in rows.filter_map(|row| self.settings.get_key_value(row.name)) {
             if let Err(error) = config.set(key, &setting.value) {
                 self.problems.push(format!("{key} ({}): {error}", setting.origin));

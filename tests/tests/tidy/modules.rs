@@ -171,6 +171,7 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/admin/",
         modules: &[
+            "capacity",
             "grants",
             "skipped_rows",
             "lookup",
