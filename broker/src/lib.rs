@@ -58,7 +58,7 @@ pub mod internal {
     pub use crate::config::{broker_settings, group_settings, topic_settings};
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
-    pub use crate::server::member::handle::share_verdict;
+    pub use crate::server::member::handle::{advise_restore, share_verdict};
     pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{InFlight, Position, in_flight, log_ranges, positions};

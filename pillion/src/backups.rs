@@ -134,6 +134,9 @@ impl Prepared {
             takeover::require_no_successor(&store, &source(broker), &self.databases).await?;
         }
         let (runtime, mut tasks) = (self.runtime(&store)?, JoinSet::new());
+        if let Some(set) = broker.replica_set() {
+            tasks.spawn_on(empty::point_to_backups(set, store.clone()), runtime.handle());
+        }
         let (requests, receiver) = control::listen(&self.directory, &mut tasks);
         let terms = Terms(broker.replica_set().as_ref().map(ReplicaSet::leadership));
         let (destination, pacing) = (store.destination().to_string(), self.pacing.clone());

@@ -106,7 +106,12 @@ fn of_replica_set(set: &ReplicaSetStatus) -> Option<Problem> {
     }
     causes.extend(set.arbiter_problem.clone());
     if set.leader.is_none() || set.commits_blocked || set.members.len() - missing.len() < set.min_in_sync_replicas {
-        return Some(codes::REPLICA_SET_UNAVAILABLE.of(subject, causes.join("; ")).warning_for(STALL_TIME, 0));
+        causes.extend(set.restore_advice.as_ref().map(|_| "this member is empty, but there are backups".to_owned()));
+        let mut problem = codes::REPLICA_SET_UNAVAILABLE.of(subject, causes.join("; "));
+        if let Some(advice) = &set.restore_advice {
+            problem = problem.with_fix(advice);
+        }
+        return Some(problem.warning_for(STALL_TIME, 0));
     }
     (!causes.is_empty()).then(|| codes::REPLICA_SET_DEGRADED.of(subject, causes.join("; ")).after(STALL_TIME, 0))
 }

@@ -1,4 +1,4 @@
-//! Keeps a single node from doing harm with an empty data directory, which is what a supervisor gives it after a lost volume.
+//! Keeps a node from doing harm with an empty data directory, which is what a supervisor gives it after a lost volume.
 //!
 //! A mark in the directory says that the node has not taken its slots over. It holds the reason, for doctor and status.
 
@@ -8,8 +8,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use futures_util::future::join_all;
 use pillion_backup::Store;
+use pillion_broker::internal::advise_restore;
 use pillion_broker::internal::backup::{BackupSource, Restore, follow_restore};
-use pillion_broker::{Disk, RealDisk};
+use pillion_broker::{Disk, RealDisk, ReplicaSet};
 use pillion_cdc::Delivery;
 use pillion_cdc::internal::Backoff;
 use pillion_cdc::internal::backup::{SlotUse, is_streaming, slot_use, uses_slot};
@@ -51,6 +52,22 @@ pub(crate) fn reason(directory: &Path) -> Option<String> {
 
 pub(super) fn unmark(directory: &Path) -> std::io::Result<()> {
     if directory.join(MARK).exists() { std::fs::remove_file(directory.join(MARK)) } else { Ok(()) }
+}
+
+/// Tells a member that there are backups, so that a set which has lost all its volumes names the restore.
+pub(super) async fn point_to_backups(set: ReplicaSet, store: Store) {
+    while set.status().leader.is_none() {
+        if existing_histories(&store).await.is_ok_and(|all| !all.is_empty()) {
+            let advice = format!(
+                "Node {} has no records, but {} has backups. If no other member has its data, run `pillion restore` as in \
+                 docs/backups.md#replica-sets.",
+                set.status().node_id,
+                store.destination()
+            );
+            return advise_restore(&set, advice);
+        }
+        sleep(RETRY_MAX).await;
+    }
 }
 
 /// The checks of one start.

@@ -94,7 +94,8 @@ Examples:
   pillion cluster elect 2 --unclean
 
 Use it only if the members that the set waits for are lost. If the member lacks published outbox
-events, its connector stops and explains how to continue.")]
+events, its connector stops and explains how to continue. If the member is empty and there are
+backups, restore one instead; without a terminal, the election then needs --yes.")]
     Elect {
         /// The member's node.id
         node: i32,
@@ -139,7 +140,13 @@ impl Arguments {
             let (arbiter, config) = flags.access()?;
             let was_row_missing = command == ReplicaSetCommand::Repair && await_row(&arbiter).await?;
             let admin = ReplicaSetAdmin::connect_read_only(&arbiter, &config).await?;
-            if let Some(loss) = admin.possible_loss(command).await {
+            if let ReplicaSetCommand::ElectUnclean { node_id } = command
+                && let Some(advice) = admin.restore_advice(node_id).await
+            {
+                let loss = format!("{advice} An election would start the set without their records.");
+                ensure!(is_confirmed || can_ask(), "{loss} Nothing was changed; add --yes to accept that loss");
+                confirm(&loss, is_confirmed)?;
+            } else if let Some(loss) = admin.possible_loss(command).await {
                 confirm(&loss, is_confirmed)?;
             }
             for attempt in 1..=PROOF_ATTEMPTS {
@@ -202,10 +209,14 @@ async fn await_row(arbiter: &PostgresArbiter) -> Result<bool> {
     Ok(true)
 }
 
+fn can_ask() -> bool {
+    io::stdin().is_terminal() && io::stderr().is_terminal()
+}
+
 /// Shows what a command would lose, and asks if there is a terminal.
 fn confirm(loss: &str, is_confirmed: bool) -> Result<()> {
     eprintln!("{loss}");
-    if !is_confirmed && io::stdin().is_terminal() && io::stderr().is_terminal() {
+    if !is_confirmed && can_ask() {
         eprint!("Continue? [y/N] ");
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
@@ -237,6 +248,7 @@ async fn status(flags: &Flags) -> Result<()> {
         ("Replica set", Some(format!("{}, as node {} sees it", status.name, status.node_id))),
         ("Leader", Some(status.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}")))),
         ("Waiting for", (!status.waiting_for.is_empty()).then_some(waiting)),
+        ("Backups", status.restore_advice.clone()),
         ("Epoch", Some(status.epoch.to_string())),
         ("Preferred leader", status.preferred_leader.map(|node| format!("node {node}"))),
         ("Unclean election", status.unclean_epoch.map(|epoch| format!("in epoch {epoch}"))),

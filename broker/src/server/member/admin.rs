@@ -34,6 +34,12 @@ pub struct ReplicaSetAdmin {
 }
 
 impl ReplicaSetAdmin {
+    /// The advice to restore a backup, if electing this member would start an empty set beside it.
+    #[doc(hidden)]
+    pub async fn restore_advice(&self, node_id: i32) -> Option<String> {
+        self.request_statuses().join_all().await.into_iter().flatten().find(|it| it.node_id == node_id)?.restore_advice
+    }
+
     /// Reads the set's row. `config` provides `cluster.name`, `cluster.security.protocol` and the trust store.
     ///
     /// It also amends the row, to prove to the members that this is their database. Without that, only

@@ -192,6 +192,11 @@ pub fn share_verdict(set: &ReplicaSet, is_critical: bool) {
     let _ = set.0.inputs.try_send(Input::ProblemsChecked(is_critical));
 }
 
+/// Sets the advice that the member gives instead of an election, while it has neither records nor a leader.
+pub fn advise_restore(set: &ReplicaSet, advice: String) {
+    set.0.local.lock().restore_advice = Some(advice);
+}
+
 /// A message for the driver.
 pub(super) enum Input {
     /// A peer's status, and the channel for this member's.
@@ -210,6 +215,7 @@ pub(super) struct Local {
     pub(super) copy: Option<CopyProgress>,
     pub(super) failure: Option<String>,
     pub(super) has_seen_leader: bool,
+    restore_advice: Option<String>,
     /// The epoch of the row on the disk. No log has a later one.
     pub(super) stored_epoch: Option<i32>,
     /// While this member neither leads nor changes its term: the epoch before which it acknowledges nothing more, and
@@ -315,8 +321,19 @@ impl Shared {
         ReplicaSetStatus {
             copied_bytes: local.copy.map_or(0, |copy| copy.copied_bytes),
             log_failure: local.failure,
+            restore_advice: self.restore_advice(&view),
             ..status
         }
+    }
+
+    pub(super) fn restore_advice(&self, view: &View) -> Option<String> {
+        if view.leader.is_some() {
+            return None;
+        }
+        let advice = self.local.lock().restore_advice.clone()?;
+        let topics = self.observed.state.upgrade()?.topics.snapshot();
+        let is_empty = topics.all().flat_map(|topic| &topic.partitions).all(|it| it.offsets().log_end_offset == 0);
+        is_empty.then_some(advice)
     }
 
     /// Reads the peer listener's stores again, if they have changed.

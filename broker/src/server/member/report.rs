@@ -72,11 +72,13 @@ pub(super) fn changes(before: &View, view: &View) {
 }
 
 /// Logs what this member waits for, if only an operator may be able to end the wait.
-pub(super) fn waiting(view: &View) {
+pub(super) fn waiting(view: &View, restore_advice: Option<String>) {
     if view.role == Role::Joining && view.leader.is_some() {
         tracing::warn!(
             "the leader has not admitted this node. It never does if --cluster names a copy of its database"
         );
+    } else if let Some(advice) = restore_advice {
+        tracing::warn!(nodes = ?Vec::from_iter(&view.waiting_for), "the replica set has no leader. {advice}");
     } else if view.leader.is_none() && !view.waiting_for.is_empty() {
         tracing::warn!(
             nodes = ?Vec::from_iter(&view.waiting_for),

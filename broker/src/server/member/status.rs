@@ -90,6 +90,10 @@ pub struct ReplicaSetStatus {
     /// Whether the reporting member's logs have matched a leader's since it started; `None` from an earlier release.
     #[serde(default)]
     pub is_verified: Option<bool>,
+    /// While no leader serves and the reporting member has no records: the advice to restore the backups that exist.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_advice: Option<String>,
 }
 
 /// One member in a [`ReplicaSetStatus`].
@@ -144,6 +148,7 @@ impl ReplicaSetStatus {
             members: view.members.iter().map(member).collect(),
             arbiter_problem: (view.arbiter != ArbiterState::Current).then(|| view.arbiter.to_string()),
             log_failure: None,
+            restore_advice: None,
             copied_bytes: 0,
             waiting_for: Vec::from_iter(view.waiting_for.iter().copied()),
             would_lose_records: view.would_lose_records,
