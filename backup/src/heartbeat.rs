@@ -194,3 +194,47 @@ async fn rotating_keys(store: &Store) -> Result<Vec<String>> {
     listing.await?;
     Ok(latest.into_iter().map(|(_, name)| format!("{FOLDER}/{name}")).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn writer(id: u64, store: &Store) -> HeartbeatWriter {
+        HeartbeatWriter::new(Heartbeat::new(String::new(), id, TIMEOUT_MAX), store.clone())
+    }
+
+    #[tokio::test]
+    async fn a_bucket_gets_few_versions_of_each_key_and_keeps_no_old_key() -> Result<()> {
+        let store = Store::in_memory();
+        writer(1, &store).beat().await?;
+        let placeholder = Heartbeat::read(&store, KEY).await?;
+        let successor = writer(2, &store);
+        let mut versions = std::collections::BTreeMap::<_, u32>::new();
+        for _ in 0..100 {
+            successor.beat().await?;
+            for key in rotating_keys(&store).await? {
+                *versions.entry(key).or_default() += 1;
+            }
+        }
+        assert!(versions.values().all(|count| *count <= 10), "{versions:?}");
+        assert_eq!(Heartbeat::read(&store, KEY).await?, placeholder);
+        assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { writer: 2, .. }]));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn an_older_node_is_seen_and_waits_until_a_clean_stop() -> Result<()> {
+        let store = Store::in_memory();
+        let older = r#"{"version":1,"host":"old","writer":7,"timeMs":1,"timeoutMs":60000}"#;
+        store.put(KEY, older.into()).await?;
+        assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { writer: 7, .. }]));
+        let writer = writer(1, &store);
+        writer.beat().await?;
+        assert_eq!(Heartbeat::read(&store, KEY).await?.unwrap().timeout_ms, PLACEHOLDER_TIMEOUT_MS);
+        writer.release("history".to_owned(), 3).await?;
+        writer.beat().await?;
+        assert_eq!(Heartbeat::read(&store, KEY).await?.unwrap().timeout(), TIMEOUT_MAX);
+        assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { released_after: Some((_, 3)), .. }]));
+        Ok(())
+    }
+}

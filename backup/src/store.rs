@@ -63,6 +63,18 @@ impl Store {
         }))
     }
 
+    /// A bucket in memory.
+    #[cfg(test)]
+    pub(crate) fn in_memory() -> Self {
+        Self {
+            objects: Arc::new(object_store::memory::InMemory::new()),
+            checksummed: Arc::default(),
+            allows_instance: false,
+            root: "shop".into(),
+            destination: Arc::new(Destination::parse("s3://bucket/shop").unwrap()),
+        }
+    }
+
     /// The destination.
     pub fn destination(&self) -> &Destination {
         &self.destination

@@ -3,12 +3,14 @@
 #![allow(clippy::unwrap_used)]
 
 mod destination;
+mod empty_set;
 mod empty_volume;
 mod format;
 mod groups;
 mod histories;
 mod lost_disk;
 mod pacing;
+mod project;
 mod s3;
 mod scene;
 mod wal;

@@ -196,3 +196,17 @@ fn a_group_reads_all_partitions_until_a_day_after_its_last_member_has_left() {
     pass_days(&mut harness, 1);
     assert_eq!(positions(&harness), None);
 }
+
+#[test]
+fn a_group_that_could_not_read_during_a_long_stop_is_active_for_a_day_after_the_start() {
+    let mut harness = Harness::new();
+    harness.commit("", -1, 7);
+    pass_days(&mut harness, 3);
+    harness.restart();
+    let started_ms = harness.now.wall_ms;
+    for is_active in [true, true, false] {
+        let time_ms = crate::coordinator::groups::shard::activity::activity_time_ms(started_ms, harness.now.wall_ms);
+        assert_eq!(harness.shard.readings(GROUP, time_ms).contains_key("orders"), is_active);
+        pass_days(&mut harness, 1);
+    }
+}

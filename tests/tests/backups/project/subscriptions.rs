@@ -1,0 +1,139 @@
+//! Neither a restored database nor a rebuilt topic makes an event take effect again.
+
+use anyhow::Result;
+use pillion_test_kit::{Running, tool};
+use pillion_tests::proxy::Proxy;
+
+use super::{Project, TEN_SLOTS, address, printed_command, until_healthy, until_problems};
+use crate::scene::{RESUME, lines, until};
+
+const HELD: &str = "the database of connector orders has gone back in time";
+
+impl Project {
+    async fn run_tool(&self, name: &str, database: &str, arguments: &[&str]) -> Result<()> {
+        let url = format!("postgresql://postgres@{}/{database}", address(&self.postgres));
+        let mut command = tool(self.postgres.binaries().join(name));
+        assert!(command.args(["-Fc", "-d", &url]).args(arguments).current_dir(&self.folder).status().await?.success());
+        Ok(())
+    }
+
+    async fn dump(&self, database: &str) -> Result<()> {
+        self.run_tool("pg_dump", database, &["-f", database]).await
+    }
+
+    async fn restore_dump(&self, database: &str) -> Result<()> {
+        self.run_tool("pg_restore", "postgres", &["--create", database]).await
+    }
+
+    async fn drop_database(&self, database: &str) -> Result<()> {
+        Ok(self.postgres.connect().await?.batch_execute(&format!("DROP DATABASE {database} WITH (FORCE)")).await?)
+    }
+
+    /// Delivers events 100 and 101, and stops pillion.
+    async fn deploy_badly(&self, running: Running) -> Result<()> {
+        self.send(100..=101).await?;
+        self.until_received(&running, 101).await?;
+        self.stop(running).await
+    }
+
+    /// Follows the message of the held subscriptions.
+    async fn undo(&self, running: Running) -> Result<Running> {
+        let message = until_problems(&running, |list| list.matches(HELD).count() >= 2).await?;
+        assert_eq!(self.received().await?, lines(1..=3));
+        self.stop(running).await?;
+        std::fs::rename(self.path("pillion-data"), self.path("undone"))?;
+        self.command(&printed_command(&message, "restore --at")?).succeed().await?;
+        self.command("run").arg(RESUME).start().await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_point_in_time_restore_stays_undone() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let restored = project.copy_server().await?;
+    project.deploy_badly(running).await?;
+    project.proxy = Proxy::raw(address(&restored)).await?;
+    project.postgres = restored;
+    project.send(4..=5).await?;
+    let running = project.undo(project.run().await?).await?;
+    let message = until_problems(&running, |list| list.contains("may be a clone")).await?;
+    project.command(&printed_command(&message, "recover")?).arg("--yes").succeed().await?;
+    project.assert_delivered(&running, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_dumps_stay_undone_even_if_the_receiver_returns_first() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    project.dump("payments").await?;
+    project.deploy_badly(running).await?;
+    project.drop_database("orders").await?;
+    project.drop_database("payments").await?;
+    project.restore_dump("payments").await?;
+    let running = project.run().await?;
+    running.log_with("connector orders cannot show").await?;
+    project.restore_dump("orders").await?;
+    let running = project.undo(running).await?;
+    project.send(4..=5).await?;
+    project.assert_delivered(&running, 5).await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_of_only_the_receiver_needs_no_person() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("payments").await?;
+    project.send(4..=6).await?;
+    project.assert_delivered(&running, 6).await?;
+    project.stop(running).await?;
+    project.drop_database("payments").await?;
+    project.restore_dump("payments").await?;
+    let running = project.run().await?;
+    project.assert_delivered(&running, 6).await?;
+    until_healthy(&running).await
+}
+
+/// Loses the volume of a project without backups after events 1 to 3, changes the remembered ids, and rebuilds the topic.
+/// Returns the reset that the subscription asks for.
+async fn rebuild(change: &str) -> Result<(Project, Running, String)> {
+    let project = Project::new(TEN_SLOTS, "backup.url = ''\ndefaults = '0.3'").await?;
+    let running = project.run().await?;
+    for number in 1..=3 {
+        project.send(number..=number).await?;
+        project.assert_delivered(&running, number).await?;
+    }
+    project.until_confirmed().await?;
+    project.lose_volume(running).await?;
+    let payments = project.postgres.connect_to("payments").await?;
+    payments.batch_execute(change).await?;
+    project.send(4..=5).await?;
+    let running = project.run().await?;
+    let message = running.log_with("subscription reset payments").await?;
+    // Each round of maintenance writes this time, and then deletes ids if it may.
+    for _ in 0..2 {
+        payments.batch_execute("UPDATE pillion.received_events_owner SET seen_at = NULL").await?;
+        until(&payments, "SELECT seen_at IS NOT NULL FROM pillion.received_events_owner").await?;
+    }
+    project.command("recover --yes").succeed().await?;
+    Ok((project, running, printed_command(&message, "subscription reset payments")?))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_id_expires_while_its_topic_is_missing() -> Result<()> {
+    let (project, running, reset) = rebuild("UPDATE pillion.received_events_ids SET stored_at = '2020-01-01'").await?;
+    project.command(&reset).succeed().await?;
+    project.assert_delivered(&running, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_does_not_repeat_the_events_that_were_forgotten_before_the_loss() -> Result<()> {
+    let ids = "pillion.received_events_ids";
+    let (project, running, reset) =
+        rebuild(&format!("DELETE FROM {ids} WHERE stored_at < (SELECT max(stored_at) FROM {ids})")).await?;
+    let refusal = project.command(&reset).fail().await?;
+    project.command(&printed_command(&refusal, "subscription reset")?).succeed().await?;
+    project.assert_delivered(&running, 5).await
+}
