@@ -114,7 +114,7 @@ BEGIN
     name := format('%I.%I', {schema}, {prefix} || to_char(lower, 'YYYYMMDD'));
     CONTINUE WHEN to_regclass(name) IS NOT NULL;
     BEGIN
-      EXECUTE format('CREATE TABLE %s (LIKE %s INCLUDING ALL)', name, {table});
+      EXECUTE format('CREATE TABLE %s (LIKE %s INCLUDING ALL EXCLUDING IDENTITY)', name, {table});
       EXECUTE format('ALTER TABLE %s ATTACH PARTITION %s FOR VALUES FROM (%L) TO (%L)',
                      {table}, name, lower AT TIME ZONE 'UTC', (lower + interval '1 {unit}') AT TIME ZONE 'UTC');
     EXCEPTION WHEN check_violation OR invalid_object_definition OR lock_not_available THEN

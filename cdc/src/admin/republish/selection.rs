@@ -87,11 +87,7 @@ pub(super) async fn selection(
     let commit_time = "coalesce(pg_xact_commit_timestamp(t.xmin), '-infinity')";
     let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
     let order_name = if has_commit_times { "commit time" } else { "the time they were written" };
-    let order = match chronology.identity() {
-        Some(identity) if has_commit_times => format!("{commit_time}, t.{}", identity.quoted()),
-        Some(identity) => format!("t.{}", identity.quoted()),
-        None => format!("{}, t.xmin::text::int8, {WITHIN_TRANSACTION}", moment(&time)),
-    };
+    let order = format!("{}, t.xmin::text::int8, {WITHIN_TRANSACTION}", moment(&time));
     let condition = match from {
         RepublishFrom::Time(at) => format!("{time} >= {}::timestamptz", literal(at)),
         RepublishFrom::Id(id) => {

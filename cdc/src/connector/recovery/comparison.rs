@@ -156,10 +156,8 @@ impl Comparison {
         }
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
-        if missing_rows > 0 && outbox.has_untimed_updates().await? {
-            risks.push(
-                "the outbox has had updates and has no created_at, so old rows may be published twice".to_owned(),
-            );
+        if missing_rows > 0 {
+            risks.extend(risks_of_tables(outbox, diagnosis).await?);
         }
         let plan =
             Plan { cause: diagnosis.cause.clone(), missing_rows, doubts: diagnosis.assessment.doubts.clone(), risks };
@@ -317,6 +315,19 @@ async fn letters(attempt: &Attempt<'_>, outbox: &Outbox<'_>, bound: &Bound) -> R
     });
     reading.await?;
     Ok(letters)
+}
+
+/// The risks that cannot be attributed to single rows.
+async fn risks_of_tables(outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Vec<String>> {
+    let mut risks = Vec::new();
+    if outbox.has_untimed_updates().await? {
+        risks.push("the outbox has had updates and has no created_at, so old rows may be published twice".to_owned());
+    }
+    let lacks_evidence = diagnosis.assessment.bound.xid.is_none() && diagnosis.assessment.witnesses.is_empty();
+    if lacks_evidence && outbox.has_conflicting_orders().await? {
+        risks.push("the identity column and the rows' times disagree, so events may be out of order".to_owned());
+    }
+    Ok(risks)
 }
 
 /// Names the published events whose rows the database lacks.

@@ -240,6 +240,25 @@ impl<'a> Outbox<'a> {
         }
     }
 
+    /// Whether a row is much newer than the one with the highest identity. The sequence has then started again, or the column
+    /// was added to a table with rows, or the service has backdated its last row.
+    pub(super) async fn has_conflicting_orders(&self) -> Result<bool> {
+        for (index, chronology) in self.chronologies.iter().enumerate().filter(|(_, it)| it.has_exact_times()) {
+            let Some(identity) = chronology.identity() else { continue };
+            let query = format!(
+                "select from {name} where {time} <= clock_timestamp() and {time} > interval '{CLOCK_MARGIN_MS} ms'
+                    + (select {time} from {name} order by {identity} desc limit 1) limit 1",
+                name = self.tables[index].quoted(),
+                time = self.time(index),
+                identity = identity.quoted(),
+            );
+            if self.client.query_opt(&query, &[]).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether a sequence has started again after the table's witness. Logical replication copies rows but no sequences.
     async fn has_restarted(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
         let Some((_, witness)) = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table)) else {
