@@ -35,8 +35,8 @@ pub(crate) struct Recovering {
     pub(crate) next_xid: i64,
     /// Whether a row may remain unpublished, so that pruning must keep the present rows.
     pub(crate) may_skip_rows: bool,
-    /// Whether the publication was changed or recreated during the gap.
-    pub(crate) has_changed_publication: bool,
+    /// Whether the publication has changed during the gap, and every table had been published before it.
+    pub(crate) have_rejoined: bool,
     /// Whether the earlier transaction ids and positions mean nothing on this server.
     pub(crate) has_new_history: bool,
 }
@@ -106,7 +106,7 @@ impl ProgressHeaders {
         }
         if recovery.may_skip_rows {
             self.mark.restart(recovery.next_xid, 0);
-        } else if recovery.has_changed_publication && !self.gap.get().is_some_and(|gap| gap.has_skipped_rows()) {
+        } else if recovery.have_rejoined && !self.gap.get().is_some_and(|gap| gap.has_skipped_rows()) {
             self.mark.extend(recovery.next_xid);
         }
         if recovery.has_new_history {

@@ -45,6 +45,7 @@ use crate::progress::{DatabaseNote, Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::try_lock;
+use crate::source::stored::Table;
 use crate::status::Lineage;
 use comparison::Comparison;
 use diagnosis::Diagnosis;
@@ -226,6 +227,10 @@ impl<'a> Attempt<'a> {
             comparison.plan.risks.push(EVENTS_WITHOUT_ROWS.to_owned());
         }
         let Plan { cause, doubts, missing_rows, .. } = &comparison.plan;
+        let was_streamed = |table: &Table| {
+            table.catalog.members.len() == 1 && anchor.current.witnesses.contains_key(&table.name().to_string())
+        };
+        let have_rejoined = diagnosis.assessment.has_changed_publication && outbox.tables.iter().all(was_streamed);
         let cautions = comparison.plan.cautions();
         status.progress().recovering(Recovering {
             anchor,
@@ -234,7 +239,7 @@ impl<'a> Attempt<'a> {
             may_skip_rows: comparison.has_held_rows || doubts.iter().any(Doubt::may_skip_rows),
             compared_from_ms: diagnosis.assessment.bound.time_ms,
             scope: super::start::mark_scope(config),
-            has_changed_publication: diagnosis.assessment.has_changed_publication,
+            have_rejoined,
             has_new_history: diagnosis.assessment.bound.xid.is_none()
                 || diagnosis.assessment.has_lost_commits
                 || publisher.progress().is_none_or(|it| it.system_id != diagnosis.server.system_id),
