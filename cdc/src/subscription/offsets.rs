@@ -2,7 +2,7 @@
 
 use pillion_client::internal::lag::PartitionLag;
 use pillion_client::internal::reset::{self, Planned, Target};
-use pillion_client::{Admin, IsolationLevel};
+use pillion_client::{Admin, GroupMetadata, IsolationLevel};
 use serde::Serialize;
 
 use super::anchor::positions_at;
@@ -10,6 +10,7 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
 use super::repeats;
+use super::session::committed;
 use super::store::{self, Store};
 use super::topics::{self, Topics};
 
@@ -143,6 +144,9 @@ pub async fn reset(
     if mode != ResetMode::Preview && !plans.is_empty() {
         let moved = positions_at(config, &client, &moved).await?;
         Store::open(&database).await?.0.reset(&moved, &deleted, mode == ResetMode::MoveAndForget).await?;
+        // Otherwise the group's copy would make a move backwards look like a restored database. Its ACL is optional.
+        let _ =
+            client.commit_offsets(&GroupMetadata::outside(config.group()), moved.iter().map(committed).collect()).await;
     }
     Ok(plans)
 }

@@ -64,7 +64,9 @@ impl Senders {
                 return Err(SubscriptionError::Unavailable(format!(
                     "its offsets have gone back, as after a restore, and connector {name} cannot show that its own database \
                      still has the later events. Delivery resumes when that connector does. If that database was restored \
-                     too, first see docs/failover.md#undo-a-bad-deploy"
+                     too, see docs/failover.md#undo-a-bad-deploy. If it was not, `pillion subscription reset {} --all-topics \
+                     --to current --execute` ends the wait",
+                    database.config.name
                 )));
             }
             sleep(POLL_INTERVAL).await;

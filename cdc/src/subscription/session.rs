@@ -242,7 +242,7 @@ impl Session<'_> {
     }
 }
 
-fn committed(Position { topic, partition, next_offset, .. }: &Position) -> CommittedOffset {
+pub(super) fn committed(Position { topic, partition, next_offset, .. }: &Position) -> CommittedOffset {
     CommittedOffset {
         topic: topic.clone(),
         partition: *partition,

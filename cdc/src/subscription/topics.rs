@@ -30,8 +30,8 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
 /// The report of a deleted topic, with its fix.
 pub(super) fn deletion(topic: &str, subscription: &str) -> String {
     format!(
-        "topic {topic} was deleted or lost in a restore, with any events that were not delivered. To accept that, run \
-         `pillion subscription reset {subscription} --topic {topic} --to start --execute`"
+        "topic {topic} was deleted or lost in a restore, with any events that were not delivered. If a connector waits for a \
+         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} --topic {topic} --to start --execute`"
     )
 }
 

@@ -24,15 +24,21 @@ enum Finding {
     Intact,
     Unclear,
     Rewound,
+    /// The only evidence is that the last published row is missing.
+    RewoundUnlessDeleted,
 }
 
 /// Tells the process's subscriptions whether the database of a failed connector has gone back in time.
 pub(in crate::connector) async fn examine(config: &ConnectorConfig, error: &ConnectorError) {
-    use ConnectorError::{Checks, OtherHistory, Postgres, Start};
     let lineage = config.status.lineage();
-    let concerns_database = matches!(error, Checks(_) | OtherHistory(_) | Postgres(_) | Start(_));
-    if !lineage.is_watched() || !concerns_database || config.on_failure == OnFailure::Stop {
+    if !lineage.is_watched() || config.on_failure == OnFailure::Stop {
         return;
+    }
+    if let ConnectorError::Row { .. } | ConnectorError::Table(_) | ConnectorError::Broker { position: Some(_), .. } =
+        error
+    {
+        // The stream has reached an unpublished row. Reading the whole slot at each retry would only load the server.
+        return lineage.set(Lineage::Intact(Instant::now()));
     }
     let examining = async {
         let attempt = Attempt::connect(config).await.ok()?;
@@ -47,7 +53,8 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
     let intact = Lineage::Intact(Instant::now());
     if attempt.config.capture.is_enabled() {
         return Ok(match tables::cause(attempt).await? {
-            Some(Cause::Rewound | Cause::Diverged | Cause::Replaced { .. }) => Lineage::Unclear,
+            Some(Cause::Rewound | Cause::Diverged) => Lineage::Rewound(advice(None)),
+            Some(Cause::Replaced { .. }) => Lineage::Unclear,
             _ => intact,
         });
     }
@@ -64,6 +71,12 @@ pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Res
         Finding::Intact => Lineage::Intact(Instant::now()),
         Finding::Unclear => Lineage::Unclear,
         Finding::Rewound => Lineage::Rewound(advice(time_before_loss(attempt, diagnosis).await?)),
+        Finding::RewoundUnlessDeleted if diagnosis.anchor.as_ref().is_some_and(|it| it.lacks_rows) => Lineage::Unclear,
+        // A service that deletes its rows leaves no older one, whereas a restore does.
+        Finding::RewoundUnlessDeleted => match time_before_loss(attempt, diagnosis).await? {
+            None => Lineage::Unclear,
+            time => Lineage::Rewound(advice(time)),
+        },
     })
 }
 
@@ -72,14 +85,15 @@ fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding 
     // A missing row alone may only mean that the service deletes its rows.
     let may_be_dump = is_replaced || assessment.has_changed_publication;
     let shows_restore = |doubt: &Doubt| match doubt {
-        Doubt::Rewound | Doubt::Moved(..) => true,
-        Doubt::MissingWitness(..) | Doubt::NoAnchor => may_be_dump,
+        Doubt::Rewound | Doubt::Moved(..) | Doubt::NoAnchor => true,
+        Doubt::MissingWitness(..) => may_be_dump,
         _ => false,
     };
     if !assessment.has_lost_commits || recovers && assessment.doubts.is_empty() {
         Finding::Intact
     } else if assessment.doubts.iter().any(shows_restore) {
-        Finding::Rewound
+        let rests_on_row = assessment.doubts.iter().any(|it| matches!(it, Doubt::MissingWitness(..) | Doubt::NoAnchor));
+        if rests_on_row { Finding::RewoundUnlessDeleted } else { Finding::Rewound }
     } else {
         Finding::Unclear
     }
@@ -91,7 +105,7 @@ fn advice(time: Option<String>) -> String {
         None => "`pillion restore --at` with a time just before the database's recovery point".to_owned(),
     };
     format!(
-        "The topics have events of transactions that the database has lost. To keep them undone, stop pillion, move its data \
+        "The topics have events that the database lacks. If you restored it to undo them, stop pillion, move its data \
          directory away, run {restore}, and start once with --resume-after-restore. Without a backup, see \
          docs/failover.md#undo-a-bad-deploy. To keep those events and let subscriptions deliver them, run `pillion recover`, \
          which shows its plan and asks"
@@ -141,7 +155,7 @@ async fn first_lost_ms(
 
 #[cfg(test)]
 mod tests {
-    use super::Finding::{Intact, Rewound, Unclear};
+    use super::Finding::{Intact, Rewound, RewoundUnlessDeleted, Unclear};
     use super::*;
 
     #[test]
@@ -159,8 +173,9 @@ mod tests {
             ("complete move", Assessment { has_lost_commits: false, ..lost(moved()) }, true, Intact),
             ("base backup", lost(Some(Doubt::Rewound)), false, Rewound),
             ("recent point at a new address", lost(moved()), false, Rewound),
-            ("dump on a new server", lost(missing()), true, Rewound),
-            ("dump on the same server", recreated, false, Rewound),
+            ("dump on a new server", lost(missing()), true, RewoundUnlessDeleted),
+            ("dump on the same server", recreated, false, RewoundUnlessDeleted),
+            ("polled outbox", lost(Some(Doubt::NoAnchor)), false, RewoundUnlessDeleted),
             ("deleted rows", lost(missing()), false, Unclear),
             ("failover with messages", lost(Some(Doubt::Messages)), false, Unclear),
         ] {

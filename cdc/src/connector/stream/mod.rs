@@ -71,6 +71,8 @@ pub(super) struct Stream<'a, S, P: Publisher> {
     writer: Writer<'a, P>,
     /// Records that the unit's progress covers were refused, or may never have been handed to the publisher.
     is_torn: bool,
+    /// The position of the server's last keepalive, before which it has decoded everything.
+    decoded_lsn: Lsn,
     started: Instant,
 }
 
@@ -119,6 +121,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             reader,
             writer,
             is_torn: false,
+            decoded_lsn: Lsn::ZERO,
             started: Instant::now(),
         }
     }
@@ -156,9 +159,10 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
         let handle = self.via.config.status.stream();
+        let opened_lsn = self.reader.server_lsn();
         let mut has_reported = false;
         loop {
-            has_reported = has_reported || self.report_lineage();
+            has_reported = has_reported || self.report_lineage(opened_lsn);
             let (ready_at, may_pause) = (self.writer.commit_at(), self.may_pause());
             let step = tokio::select! {
                 biased;
@@ -200,12 +204,18 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     /// Reports that the database has the published transactions, once the stream has shown it. Returns whether the report
     /// is final. A slot's watchdog renews it, whereas a poller shows it by continuing to poll.
-    fn report_lineage(&self) -> bool {
+    fn report_lineage(&self, opened_lsn: Lsn) -> bool {
         let config = self.via.config;
         let is_polled = config.source_options.mode == SourceMode::Polling;
-        let is_intact = if is_polled { self.started.elapsed() >= FIRST_POLL_TIME } else { self.is_verified() };
+        // A dump that is restored into the same database shows only when the stream reaches it.
+        let has_caught_up = self.decoded_lsn.max(self.writer.sent().end_lsn) >= opened_lsn;
+        let is_intact =
+            if is_polled { self.started.elapsed() >= FIRST_POLL_TIME } else { self.is_verified() && has_caught_up };
         if is_intact {
             config.status.lineage().set(Lineage::Intact(Instant::now()));
+        } else if self.is_verified() && self.started.elapsed() >= STATUS_INTERVAL {
+            // A long backlog delays only the subscriptions that were restored themselves.
+            config.status.lineage().set(Lineage::Unclear);
         }
         is_intact && !is_polled
     }
@@ -264,6 +274,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         match event {
             ReplicationEvent::KeepAlive { wal_end, is_urgent } => {
                 self.reader.keep_alive(wal_end)?;
+                self.decoded_lsn = wal_end;
                 self.writer.keep_alive(wal_end, is_urgent).await
             }
             ReplicationEvent::Table(message) => match &mut self.changes {
