@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 /// A busier outbox is sampled.
 const UNCHECKED_ROWS_MAX: usize = 256;
@@ -29,7 +29,7 @@ pub(crate) struct PublishedRow {
     pub(crate) table: Arc<str>,
     pub(crate) id: String,
     pub(crate) xid: u32,
-    pub(crate) published: Instant,
+    pub(crate) published: SystemTime,
 }
 
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl TableRestore {
             && id.len() <= ID_BYTES_MAX
             && let Ok(id) = str::from_utf8(id)
         {
-            rows.push(PublishedRow { table: Arc::clone(table), id: id.to_owned(), xid, published: Instant::now() });
+            rows.push(PublishedRow { table: Arc::clone(table), id: id.to_owned(), xid, published: SystemTime::now() });
             self.request_check();
         }
     }

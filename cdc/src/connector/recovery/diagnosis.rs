@@ -9,7 +9,6 @@ use super::slot::Cause;
 use super::{Attempt, Doubt};
 use crate::catalog::Catalog;
 use crate::connector::start;
-use crate::postgres::quoting::array;
 use crate::postgres::{ServerIdentity, server};
 use crate::preflight;
 use crate::progress::DatabaseNote;
@@ -17,6 +16,7 @@ use crate::progress::anchor::{Anchor, Point, Witnesses};
 use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
 use crate::source::polling::{self, identity};
+use crate::source::replication::recovery::obstacle;
 use crate::source::replication::slot_position;
 use crate::source::stored::widen;
 
@@ -155,16 +155,8 @@ async fn check_database(Attempt { config, control, .. }: &Attempt<'_>) -> Result
     let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
     let mut failures = preflight::server(control).await?;
     failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
-    let query = "select pg_is_in_recovery(), (select min(subname::text) from pg_subscription s
-        join pg_subscription_rel on srsubid = s.oid where subenabled and srrelid = any($1::oid[]))";
-    let row = control.client().query_one(query, &[&array(catalog.members().map(|it| it.oid))]).await?;
-    if row.try_get(0)? {
-        return Err(RecoveryError::Interrupted("the server is a standby; connect to the primary".to_owned()));
-    }
-    if let Some(name) = row.try_get::<_, Option<String>>(1)? {
-        return Err(RecoveryError::Interrupted(format!(
-            "logical subscription {name} still fills the outbox; finish the switch"
-        )));
+    if let Some(reason) = obstacle(control, &catalog).await? {
+        return Err(RecoveryError::Interrupted(reason));
     }
     failures.iter().find(|it| !it.is_lost_slot()).map_or(Ok(failures.is_empty()), |it| Err(RecoveryError::refused(it)))
 }

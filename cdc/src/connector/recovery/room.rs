@@ -9,6 +9,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use super::Attempt;
 use super::error::{RecoveryError, Result};
 use crate::config::ConnectorConfig;
+use crate::postgres::Control;
 use crate::preflight::slot_state;
 use crate::progress::copy_name;
 
@@ -49,10 +50,12 @@ pub(super) async fn require(attempt @ Attempt { config, control, .. }: &Attempt<
     Err(RecoveryError::Interrupted(reason.to_owned()))
 }
 
-/// The invalidated copies of all configured connectors, and then this connector's valid ones, which the recovery supersedes.
+/// The invalidated copies of all configured connectors come first, and then this connector's valid ones, which the recovery
+/// supersedes. Another connector's valid copy is the last resort, and that connector replaces it with an early backup.
 async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Result<Vec<String>> {
     let mut invalidated = Vec::new();
     let mut superseded = Vec::new();
+    let mut replaceable = Vec::new();
     for row in control.client().query("select slot_name::text from pg_replication_slots where not active", &[]).await? {
         let name: String = row.try_get(0)?;
         let is_copy_of = |slot: &str| copy_name::parse(slot, &name).is_some();
@@ -63,10 +66,20 @@ async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Res
         match slot_state(control, &name).await? {
             Some(state) if state.is_lost() => invalidated.push(name),
             Some(state) if is_own && state.database == config.postgres.database() => superseded.push(name),
+            Some(_) if !is_own && is_source_active(control, config, &name).await? => replaceable.push(name),
             _ => {}
         }
     }
-    Ok([invalidated, superseded].concat())
+    Ok([invalidated, superseded, replaceable].concat())
+}
+
+/// Whether the connector of a copy is streaming, so that it does not need the copy now and can take another.
+async fn is_source_active(control: &Control, config: &ConnectorConfig, copy: &str) -> Result<bool> {
+    let Some((slot, _)) = config.kafka.configured.iter().find(|(slot, _)| copy_name::parse(slot, copy).is_some())
+    else {
+        return Ok(false);
+    };
+    Ok(slot_state(control, slot).await?.is_some_and(|state| state.active_pid.is_some()))
 }
 
 async fn has_room(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {

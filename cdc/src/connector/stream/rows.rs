@@ -25,6 +25,8 @@ use crate::source::{ReplicationError, ReplicationSession, of_control};
 
 /// No topic in earnest use takes less.
 const SMALL_EVENT_BYTES: usize = 4096;
+/// `pillion bench outbox` deletes its rows, so they say nothing about whether the service keeps its own.
+const BENCHMARK_TOPIC: &str = "outbox.event.pillion-bench";
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Decides what becomes of each row. It borrows the parts of a stream, and has no state of its own.
@@ -139,7 +141,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         let time_ms = commit_time_micros.div_euclid(1000);
         let report = |error| self.via.config.status.add_unreadable_context(&position, error);
         let routed = self.via.router.route_reporting(&layout, row, time_ms, report);
-        if routed.is_ok()
+        if routed.as_ref().is_ok_and(|event| *event.topic != *BENCHMARK_TOPIC)
             && !self.writer.sent().is_read_from_table()
             && let Some(id) = &position.id
         {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::catalog::{Catalog, Member};
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::LOOKUP;
-use crate::postgres::quoting::literal;
+use crate::postgres::quoting::{array, literal};
 use crate::postgres::{Control, ControlError, ask};
 use crate::progress::anchor::Sample;
 use crate::progress::gap::GapCause;
@@ -53,6 +53,18 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
         }
     }
     status.progress().anchor().release_join();
+}
+
+/// The reason why no recovery can run on this server now.
+pub(crate) async fn obstacle(control: &Control, catalog: &Catalog) -> Result<Option<String>, ControlError> {
+    let query = "select pg_is_in_recovery(), (select min(subname::text) from pg_subscription s
+        join pg_subscription_rel on srsubid = s.oid where subenabled and srrelid = any($1::oid[]))";
+    let row = control.client().query_one(query, &[&array(catalog.members().map(|it| it.oid))]).await?;
+    if row.try_get(0)? {
+        return Ok(Some("the server is a standby; connect to the primary".to_owned()));
+    }
+    let subscription: Option<String> = row.try_get(1)?;
+    Ok(subscription.map(|name| format!("logical subscription {name} still fills the outbox; finish the switch")))
 }
 
 /// Takes the slot's recovery lock until the connection ends. A later leader of a replica set can end that connection.

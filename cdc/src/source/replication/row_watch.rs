@@ -17,9 +17,9 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, ask};
 use crate::preflight;
 use crate::progress::DatabaseNote;
-use crate::progress::anchor::Anchor;
+use crate::progress::anchor::{Anchor, Witness};
 use crate::source::stored::{Chronology, parse_snapshot, widen};
-use crate::status::PublishedRow;
+use crate::status::{Lineage, PublishedRow};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(4);
@@ -38,6 +38,7 @@ pub(super) struct RowWatch {
     next_check: Instant,
     next_sample: Instant,
     next_tables: Instant,
+    has_witnesses: bool,
     has_stored_note: bool,
 }
 
@@ -54,6 +55,7 @@ impl RowWatch {
             next_check: now,
             next_sample: now,
             next_tables: now,
+            has_witnesses: false,
             has_stored_note: false,
         }
     }
@@ -70,7 +72,8 @@ impl RowWatch {
             self.tables.extend(table.members.iter().map(|member| (member.name.to_string(), table.name().quoted())));
         }
         if Instant::now() >= self.next_tables {
-            let mut is_fit = preflight::unreadable(control.client(), catalog).await?.is_empty();
+            let mut is_fit = preflight::unreadable(control.client(), catalog).await?.is_empty()
+                && super::recovery::obstacle(control, catalog).await?.is_none();
             for table in &catalog.tables {
                 let chronology = Chronology::read(control.client(), table.name(), &self.config.router).await?;
                 is_fit &= chronology.has_exact_order(catalog.tables.len());
@@ -96,7 +99,15 @@ impl RowWatch {
         let progress = config.status.progress();
         let is_known = || progress.anchor().read(Anchor::has_events_without_rows);
         let started = Instant::now();
-        let new = config.status.table_restore().take_rows();
+        let mut new = config.status.table_restore().take_rows();
+        // The service may have deleted rows before this session. A witness counts once the server is known to have had it.
+        if !self.has_witnesses && matches!(config.status.lineage().get(), Lineage::Intact(_)) {
+            self.has_witnesses = true;
+            for (table, Witness { id, xid, time_ms }) in progress.anchor().read(|it| it.current.witnesses.clone()) {
+                let published = UNIX_EPOCH + Duration::from_millis(time_ms.unsigned_abs());
+                new.push(PublishedRow { table: table.into(), id, xid, published });
+            }
+        }
         if !is_known() && self.lacks_row(control, &new).await.unwrap_or(false) {
             progress.row_deleted();
         }
@@ -117,7 +128,7 @@ impl RowWatch {
     async fn lacks_row(&mut self, control: &Control, new: &[PublishedRow]) -> Result<bool, ControlError> {
         // Pruning deletes no row within its retention after the publication.
         let age_max = self.config.kafka.outbox_retention.map_or(Duration::MAX, |retention| retention / 2);
-        let is_young = |row: &PublishedRow| row.published.elapsed() < age_max;
+        let is_young = |row: &PublishedRow| row.published.elapsed().unwrap_or_default() < age_max;
         self.sample.retain(is_young);
         if new.is_empty() && self.sample.is_empty() {
             return Ok(false);
