@@ -177,7 +177,9 @@ impl HeartbeatWriter {
         if Heartbeat::read(&self.store, KEY).await?.is_some_and(|it| it.is_placeholder && it.timeout_ms == timeout_ms) {
             return Ok(());
         }
-        Heartbeat { timeout_ms, is_placeholder: true, released_after: None, ..heartbeat.clone() }
+        // The host is the only text that release 0.3.0 shows while it waits.
+        let host = "a later release; if that has stopped, run `pillion restore`".to_owned();
+        Heartbeat { host, timeout_ms, is_placeholder: true, released_after: None, ..heartbeat.clone() }
             .write(&self.store, KEY)
             .await
     }

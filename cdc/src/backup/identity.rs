@@ -11,10 +11,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::error::{SlotCopyError, within};
+use crate::catalog::Catalog;
 use crate::config::ConnectorConfig;
-use crate::postgres::{Control, Lsn, PostgresUrl};
+use crate::postgres::profile::LOOKUP;
+use crate::postgres::{Control, ControlError, Lsn, PostgresUrl, ask};
 use crate::preflight::{slot_made_at, slot_state};
 use crate::source::polling::identity;
+use crate::source::replication::slot_position;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TIMES: &str =
@@ -31,6 +34,11 @@ pub struct DatabaseIdentity {
     seen_micros: i64,
     /// `None` if the connector's slot does not exist, and for a poller or a subscription.
     slot: Option<SlotIdentity>,
+    /// `slot.name`, which distinguishes deployments that share a database.
+    reader: Option<String>,
+    /// Whether nothing has read the slot, and the outbox has no row from before its creation.
+    #[serde(skip)]
+    is_new: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +72,11 @@ impl DatabaseIdentity {
             let server = identity::identify(&control).await?;
             let times = control.client().query_one(TIMES, &[]).await?;
             let mut slot = None;
+            let mut is_new = false;
             if let Some(config) = connector
                 && let Some(state) = slot_state(&control, &config.slot).await?
             {
+                is_new = is_newly_set_up(&control, config).await.unwrap_or(false);
                 slot = Some(SlotIdentity {
                     created_lsn: slot_made_at(&control, &config.source()).await?.map(Lsn::as_u64),
                     restart_lsn: state.restart.map(Lsn::as_u64),
@@ -81,29 +91,29 @@ impl DatabaseIdentity {
                 started_micros: times.try_get(0)?,
                 seen_micros: times.try_get(1)?,
                 slot,
+                reader: connector.map(|config| config.slot.clone()),
+                is_new,
             })
         })
         .await
     }
 
-    /// Whether its slot is still where the setup created it.
-    fn has_unused_slot(&self) -> bool {
-        self.slot.is_some_and(|slot| slot.created_lsn == Some(slot.confirmed_lsn))
+    /// Whether its server has been running since the recorded moment, which no copy can imitate.
+    pub fn is_same_process(&self, recorded: &Self) -> bool {
+        self.system_id == recorded.system_id && self.started_micros == recorded.started_micros
     }
 
     /// Compares the present state with a recorded one.
     pub fn kinship(&self, recorded: &Self) -> Kinship {
         if self.system_id != recorded.system_id || self.database_oid != recorded.database_oid {
-            return if self.has_unused_slot() {
-                Kinship::Unrelated
-            } else {
-                Kinship::Unclear("it is another database")
-            };
+            return if self.is_new { Kinship::Unrelated } else { Kinship::Unclear("it is another database") };
         }
         let continues = |was: SlotIdentity| {
             self.slot.is_some_and(|is| is.created_lsn == was.created_lsn && Some(is.confirmed_lsn) >= was.restart_lsn)
         };
-        if self.started_micros == recorded.started_micros {
+        if self.reader != recorded.reader {
+            Kinship::Unclear("its connector has another slot.name")
+        } else if self.is_same_process(recorded) {
             Kinship::Same
         } else if self.timeline != recorded.timeline {
             Kinship::Unclear("it is on another timeline")
@@ -117,6 +127,22 @@ impl DatabaseIdentity {
             Kinship::Same
         }
     }
+}
+
+/// The setup also gives an upgraded or restored database a new slot, but that database has earlier rows.
+async fn is_newly_set_up(control: &Control, config: &ConnectorConfig) -> Result<bool, ControlError> {
+    let slot = slot_position(control, config).await?;
+    if !slot.is_new || config.capture.is_enabled() {
+        return Ok(false);
+    }
+    let is_earlier = format!("age(xmin) > age('{}'::xid)", slot.first_transaction as u32);
+    for table in Catalog::of(control.client(), &config.tables, &config.publication).await?.tables {
+        let query = format!("{LOOKUP} SELECT FROM {} WHERE {is_earlier} LIMIT 1", table.name().quoted());
+        if !ask(control.client(), &query).await?.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -136,6 +162,8 @@ mod tests {
             started_micros: 100,
             seen_micros: 200,
             slot: slot(10, 60),
+            reader: None,
+            is_new: false,
         };
         let restarted = || DatabaseIdentity { started_micros: 300, ..recorded() };
         let other = || DatabaseIdentity { system_id: "b".to_owned(), ..restarted() };
@@ -144,8 +172,13 @@ mod tests {
             ("seen from another machine", DatabaseIdentity { address: String::new(), ..recorded() }, "Same"),
             ("lost slot", DatabaseIdentity { slot: None, ..recorded() }, "Same"),
             ("crash", DatabaseIdentity { slot: slot(10, 55), ..restarted() }, "Same"),
-            ("staging at the same address", DatabaseIdentity { slot: slot(10, 10), ..other() }, "Unrelated"),
+            ("staging at the same address", DatabaseIdentity { is_new: true, ..other() }, "Unrelated"),
             ("staging on the same server", DatabaseIdentity { database_oid: 6, ..recorded() }, "Unclear"),
+            (
+                "another slot of the same database",
+                DatabaseIdentity { reader: Some(String::new()), ..recorded() },
+                "Unclear",
+            ),
             ("staging that has published", other(), "Unclear"),
             ("dump or upgrade", DatabaseIdentity { slot: None, ..other() }, "Unclear"),
             ("promoted copy", DatabaseIdentity { timeline: 2, ..restarted() }, "Unclear"),

@@ -16,7 +16,8 @@ use super::takeover::existing_histories;
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0} has backups that were taken beside other databases, so this broker writes nothing there. Give each deployment its \
-     own backup.url. If they are this deployment's and are no longer needed, move them elsewhere"
+     own backup.url. If they are this deployment's, empty the data directory and run `pillion restore`, or move them \
+     elsewhere if they are no longer needed"
 )]
 pub(super) struct ForeignBackups(pub(super) String);
 

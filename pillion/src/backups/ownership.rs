@@ -25,7 +25,7 @@ struct Database {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Ownership {
-    /// The backup is this deployment's, or was taken without any database.
+    /// The backup is this deployment's, or records nothing about any database.
     Own,
     /// Only a person knows. The text is the evidence against it.
     Unproven(String),
@@ -73,23 +73,31 @@ impl Databases {
         })
     }
 
+    /// Whether a configured server has been running since a history's newest backup.
+    pub(super) async fn have_run_since(&self, store: &Store, history: &History) -> Result<bool> {
+        let recorded = history.newest_readable(store).await?.map(|(_, header)| header.databases).unwrap_or_default();
+        for Database { name, url, .. } in &self.0 {
+            if let Some(recorded) = parse(recorded.get(name))
+                && DatabaseIdentity::read(url, None).await?.is_same_process(&recorded)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// The ownership of a history's newest readable backup.
     pub(super) async fn own_history(&self, store: &Store, history: &History) -> Result<Ownership> {
-        let Some((_, Header { databases, connectors, slots, .. })) = history.newest_readable(store).await? else {
+        let Some((_, Header { databases, slots, .. })) = history.newest_readable(store).await? else {
             // A restore reports the damage.
             return Ok(Ownership::Own);
         };
-        self.own(&databases, &connectors, &serde_json::from_value::<Vec<SlotCopy>>(slots.into())?).await
+        self.own(&databases, &serde_json::from_value::<Vec<SlotCopy>>(slots.into())?).await
     }
 
-    /// The ownership of a backup with these databases, names of connectors and copies of slots.
-    pub(super) async fn own(
-        &self,
-        recorded: &Identities,
-        connectors: &[String],
-        copies: &[SlotCopy],
-    ) -> Result<Ownership> {
-        if recorded.is_empty() && connectors.is_empty() && copies.is_empty() {
+    /// The ownership of a backup with these databases and copies of slots.
+    pub(super) async fn own(&self, recorded: &Identities, copies: &[SlotCopy]) -> Result<Ownership> {
+        if recorded.is_empty() && copies.is_empty() {
             return Ok(Ownership::Own);
         }
         let kinships = join_all(self.0.iter().map(|database| database.kinship(recorded, copies))).await;

@@ -119,7 +119,7 @@ impl Restored {
         store: Option<&Store>,
     ) -> Result<()> {
         let is_forced = all.iter().any(|it| it.config.adopt_slot || it.config.accept_timeline);
-        match (databases.own(&self.databases, &self.connectors, &self.slots).await, store) {
+        match (databases.own(&self.databases, &self.slots).await, store) {
             (Ok(Ownership::Foreign), _) if !is_forced => bail!(
                 "the backup was taken beside other databases, and the configured ones are newly set up. Check postgres.url \
                  and backup.url. If these databases replace the backup's, add --adopt-slot"

@@ -76,7 +76,7 @@ async fn has_foreign_successor(store: &Store, all: &[History], own: &History, da
             return Ok(false);
         }
     }
-    Ok(databases.own_history(store, own).await? == Ownership::Own)
+    databases.have_run_since(store, own).await
 }
 
 impl<'a> Takeover<'a> {
