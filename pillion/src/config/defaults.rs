@@ -44,6 +44,11 @@ pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
         effect: "A row stays in the outbox for the whole retention time, however long it waited to be published.",
     },
     NewerDefault {
+        key: "offsets.retention.minutes",
+        value: Value::Fixed("43200"),
+        effect: "A consumer group keeps its offsets for 30 days, so it does not skip the backlog after a stop of some weeks.",
+    },
+    NewerDefault {
         key: "deduplicate.retention.ms",
         value: Value::BeyondOutboxRetention,
         effect: "A subscription recognizes the events of a topic that is rebuilt from the outbox.",
