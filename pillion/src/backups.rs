@@ -135,7 +135,7 @@ impl Prepared {
         }
         let (runtime, mut tasks) = (self.runtime(&store)?, JoinSet::new());
         if let Some(set) = broker.replica_set() {
-            tasks.spawn_on(empty::point_to_backups(set, store.clone()), runtime.handle());
+            tasks.spawn_on(empty::point_to_backups(set, store.clone(), self.directory.clone()), runtime.handle());
         }
         let (requests, receiver) = control::listen(&self.directory, &mut tasks);
         let terms = Terms(broker.replica_set().as_ref().map(ReplicaSet::leadership));

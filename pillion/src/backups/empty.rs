@@ -54,8 +54,11 @@ pub(super) fn unmark(directory: &Path) -> std::io::Result<()> {
     if directory.join(MARK).exists() { std::fs::remove_file(directory.join(MARK)) } else { Ok(()) }
 }
 
-/// Tells a member that there are backups, so that a set which has lost all its volumes names the restore.
-pub(super) async fn point_to_backups(set: ReplicaSet, store: Store) {
+/// Tells an empty member that there are backups, so that a set which has lost all its volumes names the restore.
+pub(super) async fn point_to_backups(set: ReplicaSet, store: Store, directory: PathBuf) {
+    if has_records(&directory) {
+        return;
+    }
     while set.status().leader.is_none() {
         if existing_histories(&store).await.is_ok_and(|all| !all.is_empty()) {
             let advice = format!(
@@ -68,6 +71,13 @@ pub(super) async fn point_to_backups(set: ReplicaSet, store: Store) {
         }
         sleep(RETRY_MAX).await;
     }
+}
+
+/// A member opens its logs only once there is a leader, so the files have to show this.
+fn has_records(directory: &Path) -> bool {
+    let entries = |path: &Path| std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut files = entries(directory).flat_map(|log| entries(&log));
+    files.any(|file| file.extension().is_some_and(|it| it == "log") && file.metadata().is_ok_and(|it| it.len() > 0))
 }
 
 /// The checks of one start.

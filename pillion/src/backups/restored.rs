@@ -118,6 +118,10 @@ impl Restored {
         all: &[Connector],
         store: Option<&Store>,
     ) -> Result<()> {
+        if all.is_empty() && !self.slots.is_empty() {
+            // The resume fails anyway, and names the missing connector.
+            return Ok(());
+        }
         let is_forced = all.iter().any(|it| it.config.adopt_slot || it.config.accept_timeline);
         match (databases.own(&self.databases, &self.slots).await, store) {
             (Ok(Ownership::Foreign), _) if !is_forced => bail!(

@@ -381,8 +381,7 @@ impl Driver {
     fn report(&mut self) {
         let copy = self.shared.local.lock().copy;
         copy.into_iter().for_each(|copy| report::rebuild(&self.machine.view(), copy));
-        let view = self.machine.view();
-        report::waiting(&view, self.shared.restore_advice(&view));
+        report::waiting(&self.machine.view(), self.shared.restore_advice());
         let shared = Arc::clone(&self.shared);
         self.background.spawn(async move {
             shared.reload_certificate().await;

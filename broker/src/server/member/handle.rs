@@ -192,7 +192,7 @@ pub fn share_verdict(set: &ReplicaSet, is_critical: bool) {
     let _ = set.0.inputs.try_send(Input::ProblemsChecked(is_critical));
 }
 
-/// Sets the advice that the member gives instead of an election, while it has neither records nor a leader.
+/// Sets the advice that an empty member gives instead of an election, until it has seen a leader.
 pub fn advise_restore(set: &ReplicaSet, advice: String) {
     set.0.local.lock().restore_advice = Some(advice);
 }
@@ -321,19 +321,14 @@ impl Shared {
         ReplicaSetStatus {
             copied_bytes: local.copy.map_or(0, |copy| copy.copied_bytes),
             log_failure: local.failure,
-            restore_advice: self.restore_advice(&view),
+            restore_advice: self.restore_advice(),
             ..status
         }
     }
 
-    pub(super) fn restore_advice(&self, view: &View) -> Option<String> {
-        if view.leader.is_some() {
-            return None;
-        }
-        let advice = self.local.lock().restore_advice.clone()?;
-        let topics = self.observed.state.upgrade()?.topics.snapshot();
-        let is_empty = topics.all().flat_map(|topic| &topic.partitions).all(|it| it.offsets().log_end_offset == 0);
-        is_empty.then_some(advice)
+    pub(super) fn restore_advice(&self) -> Option<String> {
+        let local = self.local.lock();
+        if local.has_seen_leader { None } else { local.restore_advice.clone() }
     }
 
     /// Reads the peer listener's stores again, if they have changed.
