@@ -122,7 +122,8 @@ impl Deployment {
     /// the sender writes its rows again instead.
     pub(crate) async fn republish(&mut self, databases: &Databases) -> Result<()> {
         if self.layout == Layout::ReplicaSet {
-            let resend = "WITH old AS (DELETE FROM outbox RETURNING *) INSERT INTO outbox TABLE old";
+            let resend =
+                "WITH old AS (DELETE FROM outbox RETURNING *) INSERT INTO outbox OVERRIDING SYSTEM VALUE TABLE old";
             return Ok(databases.sender.connect().await?.batch_execute(resend).await?);
         }
         self.nodes[0].kill().await?;
@@ -182,6 +183,19 @@ impl Node {
     pub(crate) async fn kill(&mut self) -> Result<()> {
         self.ensure_running()?;
         self.program.kill().await
+    }
+
+    pub(crate) async fn terminate(&mut self) -> Result<()> {
+        self.ensure_running()?;
+        self.program.terminate().await
+    }
+
+    /// Waits until the current process logs a line with these words, and returns that line.
+    pub(crate) async fn line_with(&self, words: &str) -> Result<String> {
+        wait_for(words, || async {
+            Ok(self.program.long_log().lines().find(|line| line.contains(words)).map(str::to_owned))
+        })
+        .await
     }
 
     pub(crate) fn log(&self) -> String {

@@ -37,17 +37,14 @@ pub(super) async fn read_topics(year: &mut Year) -> Result<bool> {
 
 /// Stops the senders, checks the effects and the topics, and returns the number of effects.
 pub(super) async fn histories(year: &mut Year) -> Result<usize> {
-    for service in &mut year.services {
-        service.stop_senders().await?;
-    }
-    year.until_caught_up().await?;
+    year.stop_senders().await?;
     let ([one, other], mut effects) = (&year.services, 0);
     for (sender, receiver) in [(one, other), (other, one)] {
         until_none(&receiver.database, "received_events").await?;
         let mut history = History::read(&sender.database, &receiver.database, "released").await?;
         ensure!(history.sent.iter().any(|sent| sent.due.is_some() && !sent.is_cancelled), "no timer was due");
         history.balances[1].remove(LOST_KEY);
-        let records = sender.records.values().cloned().collect();
+        let records = sender.published()?;
         for (place, events) in [("effects", history.effects.clone()), ("records", records)] {
             let (lost, kept): (Vec<_>, _) = events.into_iter().partition(|event| event.key == LOST_KEY);
             ensure!(lost.iter().map(|event| &event.id).eq(&sender.lost), "the {place} of lost commits are {lost:?}");
@@ -72,8 +69,14 @@ pub(super) async fn problems(year: &Year) -> Result<()> {
             pause(2000).await;
         }
     }
+    only_lost_commits(year).await
+}
+
+/// Waits until the list of problems has exactly the lost commits.
+pub(super) async fn only_lost_commits(year: &Year) -> Result<()> {
+    let deadline = Instant::now() + 2 * PATIENCE;
     let console = year.pillion.console.address().to_string();
-    let losers = Vec::from_iter(year.services.iter().filter(|service| !service.lost.is_empty()));
+    let losers = Vec::from_iter(year.services.iter().filter(|service| !service.reported_lost.is_empty()));
     loop {
         let overview = http::get(&console, "/api/overview").await?.body;
         let problems = overview["problems"].as_array().context("the overview has no list of problems")?;
@@ -88,7 +91,10 @@ pub(super) async fn problems(year: &Year) -> Result<()> {
 
 /// Whether the problem names the service's lost commits, and no other event.
 fn is_loss(problem: &Value, service: &Service) -> bool {
+    problem["code"] == "gap-accepted" && named_events(problem) == service.reported_lost.iter().copied().collect()
+}
+
+pub(super) fn named_events(problem: &Value) -> BTreeSet<uuid::Uuid> {
     let words = problem["detail"].as_str().unwrap_or_default().split([' ', ',', '(', ')']);
-    let named = BTreeSet::from_iter(words.filter_map(|word| uuid::Uuid::try_parse(word).ok()));
-    problem["code"] == "gap-accepted" && named == service.lost.iter().copied().collect()
+    words.filter_map(|word| uuid::Uuid::try_parse(word).ok()).collect()
 }

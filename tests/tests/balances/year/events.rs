@@ -2,7 +2,7 @@
 //!
 //! Each strikes the first service, while both services write. The caller waits until events flow again.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use pillion_test_kit::{PATIENCE, wait_for};
@@ -10,8 +10,11 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use tokio_postgres::Client;
+use uuid::Uuid;
 
+use super::attended::{lose_volume_without_backups, restore_point_in_time};
 use super::outbox::{migrate, replay_late};
+use super::staging::deploy_staging;
 use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
 use crate::workload::{KEYS, pause};
@@ -19,7 +22,7 @@ use crate::workload::{KEYS, pause};
 /// The key of the deposits that a failover loses.
 pub(super) const LOST_KEY: &str = "lost";
 /// Kept WAL would protect a slot from invalidation.
-const STANDBY: [&str; 1] = ["wal_keep_size=0"];
+pub(super) const STANDBY: [&str; 1] = ["wal_keep_size=0"];
 const WAITING_SLOT: &str = "pg_replication_slots WHERE temporary AND confirmed_flush_lsn IS NULL";
 
 macro_rules! events {
@@ -51,6 +54,10 @@ events! {
     MigrateOutbox => migrate,
     LongTransactions => long_transactions,
     KillRecovery => kill_recovery,
+    Staging => deploy_staging,
+    LongStop => long_stop,
+    PointInTime => restore_point_in_time,
+    LoseVolumeWithoutBackups => lose_volume_without_backups,
 }
 
 impl Event {
@@ -67,9 +74,9 @@ impl Event {
         Ok(events)
     }
 
-    /// Whether it interrupts the flow of events.
+    /// Whether it interrupts the flow of events for a time that must not count against the retentions.
     pub(super) fn is_outage(self) -> bool {
-        !matches!(self, Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox)
+        !matches!(self, Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox | Self::LongStop)
     }
 }
 
@@ -89,7 +96,6 @@ async fn drop_slot(year: &mut Year) -> Result<()> {
     maybe_interrupt(year).await
 }
 
-/// This also invalidates the backups' copies of the slot.
 async fn invalidate_slot(year: &mut Year) -> Result<()> {
     open_gap(year).await?;
     let service = &year.services[0];
@@ -133,6 +139,7 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     standby.stop().await?;
     let id = service.database.connect().await?.query_one("SELECT deposit($1, 1)", &[&LOST_KEY]).await?.get(0);
     service.lost.push(id);
+    service.reported_lost.push(id);
     until_some(&other.database, &format!("effects WHERE id = '{id}'")).await?;
     until_caught_up(&other.database, &service.database).await?;
     service.database.stop_immediately().await?;
@@ -161,7 +168,7 @@ async fn restore_dump(year: &mut Year) -> Result<()> {
     maybe_interrupt(year).await
 }
 
-/// The volume is lost, and the restored backup is one for which PostgreSQL no longer retains WAL. Pruning has deleted
+/// The volume is lost, and the restored backup is not the newest. Pruning has deleted
 /// rows since that backup.
 async fn restore_broker(year: &mut Year) -> Result<()> {
     // The last published row of the backup must be one that pruning keeps.
@@ -206,6 +213,33 @@ async fn lose_volume(year: &mut Year) -> Result<()> {
         std::fs::remove_dir_all(year.folder.path().join("data"))?;
         year.pillion.restart()?;
     }
+    Ok(())
+}
+
+/// Pillion is stopped for longer than every retention, while the services write.
+async fn long_stop(year: &mut Year) -> Result<()> {
+    year.stop_senders().await?;
+    year.pillion.terminate().await?;
+    year.start_senders();
+    write_rare_key(year).await?;
+    let id: Uuid = year.services[0].database.connect().await?.query_one("SELECT deposit('0', 1)", &[]).await?.get(0);
+    pause(year.services.iter().map(|service| service.retention_ms).max().unwrap_or(0) + 5000).await;
+    let old = format!("outbox WHERE seq < (SELECT seq FROM outbox WHERE id = '{id}')");
+    let old_count = count(&year.services[0].database, &old).await?;
+    year.pillion.restart()?;
+    until_some(&year.services[1].database, &format!("effects WHERE id = '{id}'")).await?;
+    // Expiry and pruning get their chance before the caller reads the topics.
+    let deadline = Instant::now() + Duration::from_secs(15);
+    loop {
+        pause(3000).await;
+        if Instant::now() > deadline || count(&year.services[0].database, &old).await? < old_count {
+            break;
+        }
+    }
+    ensure!(
+        count(&year.services[0].database, &format!("outbox WHERE id = '{id}'")).await? == 1,
+        "the backlog is pruned"
+    );
     Ok(())
 }
 
@@ -273,7 +307,7 @@ async fn open_gap(year: &mut Year) -> Result<()> {
 
 async fn open_gap_without_slot(year: &mut Year) -> Result<()> {
     open_gap(year).await?;
-    let slot = format!("pg_replication_slots WHERE slot_name = '{}'", year.services[0].name);
+    let slot = format!("pg_replication_slots WHERE slot_name = 'pillion_{}'", year.services[0].name);
     year.services[0].execute(&format!("SELECT pg_drop_replication_slot(slot_name) FROM {slot}")).await
 }
 

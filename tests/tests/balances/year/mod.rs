@@ -1,13 +1,16 @@
-//! One deployment's year in minutes: two services exchange events through one `pillion run`, and nobody repairs anything.
+//! One deployment's year in minutes: two services exchange events through one `pillion run`, with the file that
+//! `pillion init` writes. Nobody repairs anything, except by the printed commands in [`attended`].
 //!
 //! A seed orders the [`events`] and chooses the service that each one strikes. `EVENTS=DropSlot,Upgrade` plays exactly
 //! those. `JOBS` seeds run at a time. [`checks`] has the conditions for passing.
 
+mod attended;
 mod checks;
 mod events;
 mod outbox;
 mod retention;
 mod service;
+mod staging;
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -26,12 +29,9 @@ use events::Event;
 use retention::Suspension;
 use service::Service;
 
-/// There are more partitions than busy keys, so some become empty.
-const SETTINGS: &str = "on.gap = 'recover'
-    on.error = 'dead-letter'
-    backup.url = 'backups'
-    backup.restore = 'if-empty'
-    backup.interval.ms = 5000
+/// These settings follow the generated file, and shorten its times. There are more partitions than busy keys, so some become
+/// empty.
+const SETTINGS: &str = "backup.interval.ms = 5000
     log.roll.ms = 10000
     log.retention.check.interval.ms = 1000
     topic.creation.default.partitions = 12
@@ -101,14 +101,16 @@ impl Year {
         // One service's rows are pruned before their records expire, and the other's afterwards.
         let mut services = [Service::create("orders", 50_000).await?, Service::create("billing", 80_000).await?];
         let address = listener.address();
+        chosen(Pillion::new("init orders billing")).current_dir(&folder).succeed().await?;
+        let file = folder.path().join("pillion.toml");
+        std::fs::write(&file, std::fs::read_to_string(&file)?.replace("# backup =", "backup ="))?;
         write_settings(&folder, &listener, &services)?;
+        command(&folder, "setup --apply").succeed().await?;
         for service in &mut services {
-            command(&folder, "outbox init --scheduled --apply --connector").arg(service.name).succeed().await?;
-            command(&folder, "subscription init --apply").arg(service.name).succeed().await?;
             service.start(&mut random).await?;
             service.execute(&format!("SELECT deposit('rare' || n, n) FROM generate_series(1, {RARE_KEYS}) n")).await?;
         }
-        let run = Pillion::server("run --config pillion.toml").current_dir(folder.path()).listen(address).data("data");
+        let run = configured(&folder, Pillion::server("run")).listen(address).data("data");
         let pillion = Node::start(run)?;
         Ok(Self { services, pillion, recoveries: 0, suspension: Suspension::default(), seed, random, listener, folder })
     }
@@ -145,13 +147,24 @@ impl Year {
         checks::read_topics(self).await.map(drop)
     }
 
+    /// Returns once every event so far has taken effect, and no further one is sent.
+    async fn stop_senders(&mut self) -> Result<()> {
+        let [one, other] = &mut self.services;
+        tokio::try_join!(one.stop_senders(), other.stop_senders())?;
+        self.until_caught_up().await
+    }
+
+    fn start_senders(&mut self) {
+        self.services.iter_mut().for_each(|service| service.start_senders(&mut self.random));
+    }
+
     /// A connector can recover only after it has stored its first horizon, which takes a few seconds under load.
     async fn until_anchored(&self) -> Result<()> {
         for Service { name, database, .. } in &self.services {
             let query = "SELECT system_identifier FROM pg_control_system()";
             let system: i64 = database.connect().await?.query_one(query, &[]).await?.get(0);
             let consume = self.client("consume --read-committed --header anchor --count 1 -f %o");
-            consume.arg(format!("__pillion-progress-{system}-{name}")).succeed().await?;
+            consume.arg(format!("__pillion-progress-{system}-pillion_{name}")).succeed().await?;
         }
         Ok(())
     }
@@ -169,11 +182,16 @@ fn write_settings(folder: &TempDir, listener: &HeldPort, services: &[Service; 2]
     let sections = [0, 1].map(|at| services[at].sections(&services[1 - at])).concat();
     let address = listener.address();
     let retention_ms = retention::TOPIC_RETENTION.as_millis();
-    let settings =
-        format!("listeners = 'PLAINTEXT://{address}'\nlog.retention.ms = {retention_ms}\n{SETTINGS}{sections}");
-    Ok(std::fs::write(folder.path().join("pillion.toml"), settings)?)
+    let settings = format!(
+        "listeners = 'PLAINTEXT://{address}'\nlog.dirs = 'data'\nlog.retention.ms = {retention_ms}\n{SETTINGS}{sections}"
+    );
+    Ok(std::fs::write(folder.path().join("year.toml"), settings)?)
 }
 
 fn command(folder: &TempDir, line: &str) -> Pillion {
-    chosen(Pillion::new(line)).envs([("PILLION_CONFIG", "pillion.toml")]).current_dir(folder.path())
+    configured(folder, chosen(Pillion::new(line)))
+}
+
+fn configured(folder: &TempDir, command: Pillion) -> Pillion {
+    command.args(["--config=pillion.toml", "--config=year.toml"]).envs([("BACKUP_URL", "backups")]).current_dir(folder)
 }

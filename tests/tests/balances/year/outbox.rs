@@ -33,7 +33,8 @@ pub(super) async fn replay_late(year: &mut Year) -> Result<()> {
     service
         .execute(&format!("UPDATE outbox SET payload = '1' WHERE id = '{id}'; DELETE FROM released WHERE id = '{id}'"))
         .await?;
-    let replayed = command(&year.folder, "dead-letter replay --all --connector").arg(service.name).succeed().await?;
+    let replayed =
+        command(&year.folder, "dead-letter replay --all").args(["--connector", service.name]).succeed().await?;
     ensure!(replayed.starts_with("replaced"), "{replayed}");
     until_horizon_passes(year).await
 }
@@ -53,7 +54,7 @@ pub(super) async fn migrate(year: &mut Year) -> Result<()> {
 async fn until_horizon_passes(year: &mut Year) -> Result<()> {
     let query = "SELECT system_identifier, txid_current() FROM pg_control_system()";
     let row = year.services[0].database.connect().await?.query_one(query, &[]).await?;
-    let topic = format!("__pillion-progress-{}-{}", row.get::<_, i64>(0), year.services[0].name);
+    let topic = format!("__pillion-progress-{}-pillion_{}", row.get::<_, i64>(0), year.services[0].name);
     let consume = year.client(&format!("consume {topic} --read-committed --exit-at-end -o -10 -f %h"));
     let deadline = Instant::now() + PATIENCE;
     loop {

@@ -1,8 +1,8 @@
 //! A service with its own database. It sends deposits and timers, and handles those of the other service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use pillion_test_postgres::Server;
 use pillion_test_postgres::internal::start_upgradable;
 use pillion_tests::proxy::Proxy;
@@ -16,15 +16,19 @@ use crate::workload::{Clients, Role};
 const SENDERS: [Role; 3] = [Role::Depositor, Role::Depositor, Role::Scheduler];
 
 pub(super) struct Service {
-    /// It also names the connector, the slot, the topic and the subscription.
+    /// It also names the connector, the topic and the subscription.
     pub(super) name: &'static str,
     /// `outbox.retention.ms`.
     pub(super) retention_ms: u64,
     pub(super) database: Server,
     /// The records that its topic has had, by partition and offset.
     pub(super) records: BTreeMap<(u32, u64), Event>,
+    /// The events of its topic before that was lost and rebuilt.
+    former_events: Vec<Event>,
     /// The published deposits that PostgreSQL has lost.
     pub(super) lost: Vec<Uuid>,
+    /// Those of them that must still be on the list of problems.
+    pub(super) reported_lost: Vec<Uuid>,
     /// The stable addresses are separate, so that the service can write while pillion is disconnected.
     for_pillion: Proxy,
     for_clients: Proxy,
@@ -34,10 +38,22 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) async fn create(name: &'static str, retention_ms: u64) -> Result<Self> {
-        let database = start_upgradable(&SETTINGS).await?;
+        let database = start_upgradable(&[SETTINGS[0], "search_path=public,pillion"]).await?;
         let (for_pillion, for_clients) = (Proxy::raw(address(&database)).await?, Proxy::raw(address(&database)).await?);
         let (records, lost, senders, workers) = Default::default();
-        Ok(Self { name, retention_ms, database, records, lost, for_pillion, for_clients, senders, workers })
+        Ok(Self {
+            name,
+            retention_ms,
+            database,
+            records,
+            former_events: Vec::new(),
+            lost,
+            reported_lost: Vec::new(),
+            for_pillion,
+            for_clients,
+            senders,
+            workers,
+        })
     }
 
     /// Its sections of pillion's configuration.
@@ -47,13 +63,11 @@ impl Service {
         format!(
             "[connector.{name}]
             postgres.url = '{url}'
-            slot.name = '{name}'
             route.topic.replacement = '{name}'
             outbox.retention.ms = {retention_ms}
-            schedule.table = 'public.scheduled_events'
             [subscription.{name}]
             postgres.url = '{url}'
-            topics = '{other}'
+            topics.pattern = '{other}'
             "
         )
     }
@@ -103,6 +117,32 @@ impl Service {
     pub(super) fn reconnect(&self) {
         self.for_clients.set_open(true);
         self.for_pillion.set_open(true);
+    }
+
+    /// The events that its topic has had. A rebuilt topic may have each of the former topic's events once more.
+    pub(super) fn published(&self) -> Result<Vec<Event>> {
+        let former = BTreeMap::from_iter(self.former_events.iter().map(|event| (event.id, event)));
+        let mut rebuilt = BTreeSet::new();
+        let mut events = self.former_events.clone();
+        for event in self.records.values() {
+            match former.get(&event.id) {
+                Some(known) => ensure!(*known == event && rebuilt.insert(event.id), "{event:?} is repeated or changed"),
+                None => events.push(event.clone()),
+            }
+        }
+        Ok(events)
+    }
+
+    pub(super) fn lose_topic(&mut self) -> Result<()> {
+        self.former_events = self.published()?;
+        self.records.clear();
+        Ok(())
+    }
+
+    /// Gives the server a new address for pillion, as a hosted service does after a restore.
+    pub(super) async fn change_address(&mut self) -> Result<()> {
+        self.for_pillion = Proxy::raw(address(&self.database)).await?;
+        Ok(())
     }
 
     /// Puts another server behind the same addresses.
