@@ -149,7 +149,13 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         let published_to = self.published_to.filter(|_| is_first);
         let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
         let is_adopted = may_adopt && publisher.progress().is_some_and(|stored| stored.slot_limit() < confirmed);
-        let beginning = Beginning { confirmed, published: published.clone(), published_to, is_adopted };
+        let beginning = Beginning {
+            confirmed,
+            opened_lsn: server.flush_lsn,
+            published: published.clone(),
+            published_to,
+            is_adopted,
+        };
         start::set_mark(&self.config, &server, publisher.progress(), &published);
         self.config.status.update_restore_source(&published);
         self.config.status.set_state(State::Streaming);

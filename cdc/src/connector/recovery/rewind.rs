@@ -8,7 +8,7 @@ use super::assessment::Assessment;
 use super::diagnosis::Diagnosis;
 use super::error::Result;
 use super::outbox::Outbox;
-use super::slot::Cause;
+use super::slot::{Cause, becomes_free};
 use super::tails::{self, header};
 use super::{Attempt, Doubt, tables};
 use crate::config::{ConnectorConfig, OnFailure};
@@ -50,6 +50,10 @@ pub(in crate::connector) async fn examine(config: &ConnectorConfig, error: &Conn
 }
 
 async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
+    // A slot that is in use cannot be read, so it would show no gap.
+    if !attempt.is_polled() && !becomes_free(attempt).await {
+        return Ok(Lineage::Unclear);
+    }
     let intact = Lineage::Intact(Instant::now());
     if attempt.config.capture.is_enabled() {
         return Ok(match tables::cause(attempt).await? {

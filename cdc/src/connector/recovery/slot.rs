@@ -120,7 +120,7 @@ pub(super) async fn remove(Attempt { config, control, .. }: &Attempt<'_>) -> Res
     Ok(control.client().query(query, &[&config.slot]).await.map(drop)?)
 }
 
-async fn becomes_free(Attempt { config, control, .. }: &Attempt<'_>) -> bool {
+pub(super) async fn becomes_free(Attempt { config, control, .. }: &Attempt<'_>) -> bool {
     tokio::time::timeout(RELEASE_TIMEOUT, preflight::until_slot_is_free(control, &config.slot)).await.is_ok()
 }
 

@@ -73,6 +73,8 @@ pub(super) struct Stream<'a, S, P: Publisher> {
     is_torn: bool,
     /// The position of the server's last keepalive, before which it has decoded everything.
     decoded_lsn: Lsn,
+    /// The end of the server's WAL when the session began.
+    opened_lsn: Lsn,
     started: Instant,
 }
 
@@ -88,6 +90,8 @@ pub(super) struct Via<'a> {
 pub(super) struct Beginning {
     /// The slot's position.
     pub(super) confirmed: Lsn,
+    /// The end of the server's WAL.
+    pub(super) opened_lsn: Lsn,
     /// What need not be sent again.
     pub(super) published: Progress,
     /// The last row that the slot's former owner published.
@@ -104,7 +108,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         (publisher, broker): (&'a mut P, &'a mut Waiting),
         refusals: &'a mut Refusals,
     ) -> Self {
-        let Beginning { confirmed, published, published_to, is_adopted } = beginning;
+        let Beginning { confirmed, opened_lsn, published, published_to, is_adopted } = beginning;
         let overlap = Overlap::of(&published, publisher.commit_time(), confirmed);
         let reader = Reader::start(session, overlap, &published, published_to);
         via.config.status.set_confirmed(published.end_lsn);
@@ -122,6 +126,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             writer,
             is_torn: false,
             decoded_lsn: Lsn::ZERO,
+            opened_lsn,
             started: Instant::now(),
         }
     }
@@ -159,10 +164,9 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
         let handle = self.via.config.status.stream();
-        let opened_lsn = self.reader.server_lsn();
         let mut has_reported = false;
         loop {
-            has_reported = has_reported || self.report_lineage(opened_lsn);
+            has_reported = has_reported || self.report_lineage();
             let (ready_at, may_pause) = (self.writer.commit_at(), self.may_pause());
             let step = tokio::select! {
                 biased;
@@ -204,11 +208,11 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     /// Reports that the database has the published transactions, once the stream has shown it. Returns whether the report
     /// is final. A slot's watchdog renews it, whereas a poller shows it by continuing to poll.
-    fn report_lineage(&self, opened_lsn: Lsn) -> bool {
+    fn report_lineage(&self) -> bool {
         let config = self.via.config;
         let is_polled = config.source_options.mode == SourceMode::Polling;
         // A dump that is restored into the same database shows only when the stream reaches it.
-        let has_caught_up = self.decoded_lsn.max(self.writer.sent().end_lsn) >= opened_lsn;
+        let has_caught_up = self.decoded_lsn.max(self.writer.sent().end_lsn) >= self.opened_lsn;
         let is_intact =
             if is_polled { self.started.elapsed() >= FIRST_POLL_TIME } else { self.is_verified() && has_caught_up };
         if is_intact {

@@ -160,3 +160,15 @@ async fn an_empty_node_waits_for_backups_that_are_not_mounted() -> Result<()> {
     fs::rename(project.path("unmounted"), project.path("store"))?;
     waiting.log_with("resumed after the restore").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_were_deleted_before_the_start_need_a_copy_which_yields_to_a_recovery() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.execute("DELETE FROM pillion.outbox").await?;
+    let running = project.run().await?;
+    until(&project.orders().await?, "SELECT count(*) = 1 FROM pg_replication_slots WHERE slot_name ~ 'backup'").await?;
+    project.stop(running).await?;
+    project.execute("SELECT pg_drop_replication_slot('pillion_payments')").await?;
+    project.run().await?.log_with("the outbox has been recovered").await.map(drop)
+}

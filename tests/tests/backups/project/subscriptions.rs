@@ -137,3 +137,34 @@ async fn a_reset_does_not_repeat_the_events_that_were_forgotten_before_the_loss(
     project.command(&printed_command(&refusal, "subscription reset")?).succeed().await?;
     project.assert_delivered(&running, 5).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dumps_in_the_same_databases_stay_undone_through_the_connectors_retries() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    project.dump("payments").await?;
+    project.deploy_badly(running).await?;
+    for database in super::SERVICES {
+        project.run_tool("pg_restore", database, &["--clean", database]).await?;
+    }
+    let running = project.run().await?;
+    let has_retried = || running.log().matches("replication started").count() >= 10;
+    pillion_test_kit::wait_for("several retries", || async { Ok(has_retried().then_some(())) }).await?;
+    let running = project.undo(running).await?;
+    project.send(4..=5).await?;
+    project.assert_delivered(&running, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_of_the_own_databases_is_not_taken_for_a_new_deployment() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    for database in super::SERVICES {
+        project.dump(database).await?;
+        project.drop_database(database).await?;
+        project.restore_dump(database).await?;
+    }
+    project.setup().succeed().await?;
+    project.command("run --data-dir empty").spawn()?.log_with("may be another deployment's").await.map(drop)
+}
