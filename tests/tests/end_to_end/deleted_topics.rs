@@ -85,10 +85,20 @@ async fn the_progress_topic_returns_with_its_record() -> Result<()> {
     let slot: String = client.query_one("SELECT slot_name::text FROM pg_replication_slots", &[]).await?.get(0);
     let progress = format!("__pillion-progress-{system}-{slot}");
 
+    let read_headers = async |end: &str| {
+        let command = format!("consume --read-committed -o beginning {end} -f %h {progress}");
+        let output = broker.cli(&command).command()?.output().await?;
+        anyhow::Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let has_anchor = || async { Ok(read_headers("-e").await?.contains("anchor={").then_some(())) };
+    pillion_test_kit::wait_for("the first anchor", has_anchor).await?;
+
     broker.cli("topic delete").arg(&progress).succeed().await?;
     Rows::of("order").key("b").insert(&client).await?;
     until_keys(&broker, TOPIC, "a b").await.with_context(|| running.log())?;
     assert_configured(&broker, &progress, 1).await?;
+    let headers = read_headers("--count 1").await?;
+    assert!(headers.contains("anchor={") && headers.contains(r#"keyed-v1=["public.outbox"]"#), "{headers}");
 
     running.terminate().await?;
     Rows::of("order").key("c").insert(&client).await?;

@@ -164,8 +164,10 @@ async fn retention_keeps_the_rows_that_a_dead_letter_or_another_connector_needs(
     Rows::of("order").key("good").insert(&scene.client).await?;
     scene.until_rows("bad").await.with_context(|| running.log())?;
     scene.client.batch_execute("alter table outbox rename created_at to written").await?;
+    scene.client.batch_execute("alter table outbox alter written drop default").await?;
     scene.reports("doctor", "the outbox cannot be pruned").await?;
     assert_eq!(running.metric("pillion_connector_prune_failing{connector=\"default\"}").await?, 1.0);
+    scene.client.batch_execute("alter table outbox alter written set default clock_timestamp()").await?;
     scene.client.batch_execute("alter table outbox rename written to created_at").await?;
     running.terminate().await?;
 

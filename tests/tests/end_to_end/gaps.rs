@@ -170,6 +170,7 @@ async fn a_promotion_that_lost_a_published_commit_is_recovered_and_the_event_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_prints_the_statement_that_orders_a_table_and_needs_it_to_be_readable() -> Result<()> {
     let scene = stopped(UNATTENDED).await?;
+    scene.client.batch_execute("alter table outbox drop seq").await?;
     for change in ["alter created_at set default now()", "drop created_at", "alter created_at type timestamp"] {
         scene.client.batch_execute(&format!("alter table outbox {change}")).await?;
         let (_, report, _) = scene.command("doctor").output().await?;

@@ -293,7 +293,8 @@ async fn retention_keeps_the_rows_that_a_migration_brings_into_the_outbox() -> R
         format!("INSERT INTO {table} {columns} VALUES (gen_random_uuid(), 'order', '{key}', 'T', '{time}')")
     };
     let replace = format!(
-        "CREATE TABLE new (LIKE outbox) PARTITION BY RANGE (created_at); CREATE TABLE rest PARTITION OF new DEFAULT; {};
+        "CREATE TABLE new (LIKE outbox INCLUDING IDENTITY) PARTITION BY RANGE (created_at);
+        CREATE TABLE rest PARTITION OF new DEFAULT; {};
         DROP TABLE outbox; ALTER TABLE new RENAME TO outbox; ALTER PUBLICATION pillion_outbox ADD TABLE outbox;
         ALTER PUBLICATION pillion_outbox SET (publish_via_partition_root)",
         insert("new", "copied", "2000-01-01")
@@ -303,7 +304,10 @@ async fn retention_keeps_the_rows_that_a_migration_brings_into_the_outbox() -> R
     outbox.assert_kept(&run, "copied", "joined the publication").await?;
     outbox.prune_to(run.address(), "").await?;
 
-    let load = format!("CREATE TABLE part (LIKE outbox); {}", insert("part", "loaded", "1999-01-01"));
+    let load = format!(
+        "CREATE TABLE part (LIKE outbox); ALTER TABLE part ALTER seq SET DEFAULT 0; {}",
+        insert("part", "loaded", "1999-01-01")
+    );
     outbox.sql.batch_execute(&load).await?;
     let attach = "ALTER TABLE outbox ATTACH PARTITION part FOR VALUES FROM ('1999-01-01') TO ('1999-01-02')";
     outbox.sql.batch_execute(attach).await?;

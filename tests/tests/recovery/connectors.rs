@@ -169,7 +169,7 @@ async fn the_recover_command_resynchronizes_tables_after_a_lost_slot() -> Result
     scene.command("recover --yes").succeed().await?;
     let events = scene.publish_up_to(30, &[]).await?;
     ensure!((1..=30).all(|number| events.contains(&number)), "{events:?}");
-    ensure!(scene.command("recover --yes").succeed().await?.contains("no gap"));
+    ensure!(scene.command("recover --yes").succeed().await?.contains("a recovery would change nothing"));
     Ok(())
 }
 

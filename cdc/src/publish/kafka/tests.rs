@@ -74,13 +74,14 @@ fn a_change_that_was_allowed_is_what_counts_from_then_on_and_other_topics_stay_h
 #[test]
 fn the_last_commit_is_certain_only_if_no_later_one_can_have_succeeded() {
     let last = super::LastCommit::default();
-    last.reset("progress", Some(("read".into(), Some(7))));
-    let [first, second, _third] = ["first", "second", "third"].map(|record| last.begin((record.into(), Some(7))));
+    let headers = |name: &str| std::sync::Arc::from(vec![pillion_client::Header { key: name.into(), value: None }]);
+    last.reset("progress", Some(("read".into(), headers("7"))));
+    let [first, second, _third] = ["first", "second", "third"].map(|record| last.begin((record.into(), headers("7"))));
     first.settle(&Ok(()));
     assert_eq!(last.certain("progress"), None);
     second
         .settle(&Err(TransactionError::Aborted { transactional_id: String::new(), source: AbortCause::Caller.into() }));
-    assert_eq!((last.certain("progress"), last.certain("other")), (Some(("first".into(), Some(7))), None));
-    last.begin(("unknown".into(), Some(7))).settle(&Err(TransactionError::Closed));
+    assert_eq!((last.certain("progress"), last.certain("other")), (Some(("first".into(), headers("7"))), None));
+    last.begin(("unknown".into(), headers("7"))).settle(&Err(TransactionError::Closed));
     assert_eq!(last.certain("progress"), None);
 }
