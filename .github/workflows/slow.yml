@@ -27,8 +27,10 @@ jobs:
           - test-patroni
           - test-growth PILLION=target/release/pillion
           - dist test-packages PILLION=target/release/pillion
-          - test-year SEEDS=0..50 JOBS=3
-          - test-year SEEDS=50..100 JOBS=3
+          - test-year SEEDS=0..25 JOBS=3
+          - test-year SEEDS=25..50 JOBS=3
+          - test-year SEEDS=50..75 JOBS=3
+          - test-year SEEDS=75..100 JOBS=3
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
