@@ -112,3 +112,19 @@ async fn the_fork_after_a_rolled_back_machine_is_critical() -> Result<()> {
     assert!(listed.contains("several data directories"), "{listed}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_follows_when_a_failed_connector_accepts_another_server() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.postgres = project.copy_server().await?;
+    project.proxy = super::Proxy::raw(super::address(&project.postgres)).await?;
+    let running = project.run().await?;
+    super::until_problems(&running, |list| list.matches("may be a clone").count() >= 2).await?;
+    project.command("recover --yes").succeed().await?;
+    let has_backup = || {
+        let log = running.log();
+        log.split_once("connector has resumed").is_some_and(|(_, later)| later.contains("backup is complete"))
+    };
+    pillion_test_kit::wait_for("a backup of the new server", || async { Ok(has_backup().then_some(())) }).await
+}
