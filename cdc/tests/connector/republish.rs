@@ -73,8 +73,15 @@ async fn a_time_chooses_rows_by_their_column() -> Result<()> {
             format!("update outbox set created_at = '2026-01-0{}T12:00Z' where id = '{}'", 4 - number, id(number));
         client.batch_execute(&day).await?;
     }
+    assert_eq!(republished(&config, "2026-01-02T12:00:00Z").await?, [0, 1, 2].map(id));
+    assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3].map(id));
+
+    client.batch_execute("alter table outbox drop seq").await?;
     assert_eq!(republished(&config, "2026-01-02T12:00:00Z").await?, [2, 1, 0].map(id));
     assert_eq!(republished(&config, "2026-01-04").await?, [id(0)]);
+    assert_eq!(republished(&config, &id(1)).await?, [1, 0].map(id));
+
+    client.batch_execute("alter table outbox add seq bigint generated always as identity").await?;
     assert_eq!(republished(&config, &id(1)).await?, [1, 0].map(id));
     Ok(())
 }

@@ -223,18 +223,19 @@ impl<'a> Outbox<'a> {
         let chronology = &self.chronologies[table];
         let sequence = if self.tables.len() == 1 { chronology.sequence() } else { chronology.identity() };
         let by_time = format!("{time} AS place, NULL::int8 AS number");
-        let Some(sequence) = sequence.map(|it| it.quoted()) else { return Ok(by_time) };
+        let Some(sequence) = sequence else { return Ok(by_time) };
+        let number = chronology.row_number(sequence);
         let was_copied = assessment.bound.xid.is_none();
         if was_copied
             && chronology.has_exact_times()
-            && self.has_restarted(table, &sequence, &assessment.witnesses).await?
+            && self.has_restarted(table, &sequence.quoted(), &assessment.witnesses).await?
         {
             Ok(by_time)
         } else if self.tables.len() == 1 {
-            Ok(format!("{sequence} AS place, 0 AS number"))
+            Ok(format!("{number} AS place, {time} AS number"))
         } else if self.has_exact_times() {
             // Only times compare across tables. The running maximum keeps each table's own rows in their sequence.
-            Ok(format!("max({time}) OVER (ORDER BY {sequence}) AS place, {sequence} AS number"))
+            Ok(format!("max({time}) OVER (ORDER BY {number}, {time}) AS place, {number} AS number"))
         } else {
             Ok(by_time)
         }

@@ -4,7 +4,7 @@
 
 use thiserror::Error;
 
-use crate::postgres::quoting::identifier;
+use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError, TableName};
 use crate::router::RouterOptions;
 
@@ -117,6 +117,19 @@ impl Chronology {
             return self.identity();
         }
         self.columns.iter().find(|column| column.kind == Kind::Sequence)
+    }
+
+    /// SQL for a row's number in `sequence`. The transaction that adds an identity column numbers the existing rows in their
+    /// physical order, so its rows all get 0, which leaves their order to their times.
+    pub(crate) fn row_number(&self, sequence: &Column) -> String {
+        let adding_transaction = format!(
+            "select d.xmin from pg_depend d join pg_attribute a on (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
+             where d.refclassid = 'pg_class'::regclass and d.deptype = 'i' and a.attrelid = {}::regclass and a.attname = {}
+             limit 1",
+            literal(&self.table.quoted()),
+            literal(&sequence.name),
+        );
+        format!("case when xmin = ({adding_transaction}) then 0 else {} end", sequence.quoted())
     }
 
     /// Whether a recovery can order the rows, in an outbox of `table_count` tables. Only times compare across tables.

@@ -27,7 +27,7 @@ For --from, stop the connector first. The records are the same as its own. Consu
 a second time, with the same id; an inbox table filters such duplicates.
 
 Rows are sent in commit order if the server knows it (--from LSN, or track_commit_timestamp).
-Otherwise they are ordered by created_at, which precedes their commit, so choose a --from TIME
+Otherwise they are ordered by their insertion, which precedes their commit, so choose a --from TIME
 that is earlier by the length of your longest transaction.")]
 pub(super) struct Republish {
     #[command(flatten)]

@@ -65,3 +65,17 @@ async fn recover_does_not_deny_the_gap_of_a_connector_that_has_failed_otherwise(
     assert!(report.contains("failed") && !report.contains("no gap"), "{report}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_identity_column_that_is_added_later_does_not_reorder_the_earlier_rows() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "").await?;
+    project.execute("ALTER TABLE pillion.outbox DROP seq").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.drop_slots().await?;
+    project.send(4..=20).await?;
+    // The ids are random, so this shuffles the rows.
+    project.execute("CLUSTER pillion.outbox USING outbox_pkey").await?;
+    project.execute("ALTER TABLE pillion.outbox ADD seq bigint GENERATED ALWAYS AS IDENTITY").await?;
+    project.send(21..=22).await?;
+    project.assert_delivered(&project.run().await?, 22).await
+}
