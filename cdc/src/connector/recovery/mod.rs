@@ -53,10 +53,13 @@ pub use doubt::Doubt;
 pub use error::RecoveryError;
 use error::Result;
 use outbox::Outbox;
+use probe::EventsWithoutRows;
 use slot::NewSlot;
 
 const EVENTS_WITHOUT_ROWS: &str =
     "the topics may lack events that have no row, because the service emits logical messages or deletes outbox rows";
+const UNREAD_SLOT: &str = "the old slot could not be read to its end, so the topics may lack events if the service has begun \
+    to emit logical messages or to delete outbox rows";
 
 /// The work of a recovery, or its result.
 #[derive(Debug, Clone, Serialize)]
@@ -220,8 +223,15 @@ impl<'a> Attempt<'a> {
         let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
         if anchor.is_restored && !anchor.has_events_without_rows() {
             // The first such event may have followed the backup, or the loss of the broker.
-            anchor.lacks_rows = DatabaseNote::EventsWithoutRows.load(&self.control, &config.slot).await? > 0
-                || probe::has_events_without_rows(self, &outbox, Lsn::new(sample.lsn)).await?;
+            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &config.slot).await? > 0 {
+                EventsWithoutRows::Found
+            } else {
+                probe::events_without_rows(self, &outbox, Lsn::new(sample.lsn)).await?
+            };
+            anchor.lacks_rows = finding == EventsWithoutRows::Found;
+            if finding == EventsWithoutRows::Unknown {
+                comparison.plan.risks.push(UNREAD_SLOT.to_owned());
+            }
         }
         if anchor.lacks_rows {
             comparison.plan.risks.push(EVENTS_WITHOUT_ROWS.to_owned());

@@ -16,6 +16,8 @@ use crate::connector::error::ConnectorError;
 use crate::status::Lineage;
 
 const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
+// A slot that is too long to be read must leave the lineage unclear, although its probe reports no error.
+const _: () = assert!(EXAMINATION_TIMEOUT.as_secs() < super::probe::READ_TIME_MAX.as_secs());
 /// The number of records among which the first lost event is searched.
 const SEARCHED_RECORDS_MAX: usize = 1000;
 

@@ -115,7 +115,9 @@ impl NewSlot {
 }
 
 /// Drops the connector's slot if it exists.
-pub(super) async fn remove(Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
+pub(super) async fn remove(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
+    // The server may not have noticed the end of a probe yet. If the slot stays in use, the statement reports that.
+    becomes_free(attempt).await;
     let query = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
     Ok(control.client().query(query, &[&config.slot]).await.map(drop)?)
 }
