@@ -154,3 +154,23 @@ async fn an_event_is_a_moment_for_every_table_and_a_transaction_keeps_its_order(
     assert_eq!(republished(&config, &id(1)).await?, [1, 3, 2].map(id));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_restarted_sequence_neither_reorders_nor_omits_rows() -> Result<()> {
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    let config = config(&server);
+    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    for first_number in [1, 1000] {
+        client.batch_execute(&format!("truncate outbox; alter table outbox alter seq restart {first_number}")).await?;
+        for number in 0..2 {
+            insert(&client, "outbox", number).await?;
+        }
+        client.batch_execute("alter table outbox alter seq restart 1").await?;
+        for number in 2..5 {
+            insert(&client, "outbox", number).await?;
+        }
+        assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3, 4].map(id), "from {first_number}");
+    }
+    Ok(())
+}

@@ -87,8 +87,10 @@ pub(super) async fn selection(
     let commit_time = "coalesce(pg_xact_commit_timestamp(t.xmin), '-infinity')";
     let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
     let (written, written_name) = match chronology.identity() {
-        Some(identity) => (format!("{}, {time}", chronology.row_number(identity)), "their identity column"),
-        None => (time.clone(), "the time they were written"),
+        Some(identity) if !chronology.has_restarted(client).await? => {
+            (format!("{}, {time}", chronology.row_number(identity)), "their identity column")
+        }
+        _ => (time.clone(), "the time they were written"),
     };
     let order_name = if has_commit_times { "commit time" } else { written_name };
     let order = format!("{}, t.xmin::text::int8, {WITHIN_TRANSACTION}", moment(&written));

@@ -225,10 +225,9 @@ impl<'a> Outbox<'a> {
         let by_time = format!("{time} AS place, NULL::int8 AS number");
         let Some(sequence) = sequence else { return Ok(by_time) };
         let number = chronology.row_number(sequence);
-        let was_copied = assessment.bound.xid.is_none();
-        if was_copied
-            && chronology.has_exact_times()
-            && self.has_restarted(table, &sequence.quoted(), &assessment.witnesses).await?
+        if chronology.has_exact_times()
+            && self.may_have_restarted_in_gap(table, &sequence.quoted(), &assessment.witnesses).await?
+            && chronology.has_restarted(self.client).await?
         {
             Ok(by_time)
         } else if self.tables.len() == 1 {
@@ -260,10 +259,10 @@ impl<'a> Outbox<'a> {
         Ok(false)
     }
 
-    /// Whether a sequence has started again after the table's witness. Logical replication copies rows but no sequences.
-    async fn has_restarted(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
+    /// Whether a row is later than the table's witness, but has no higher number. A service's own times can cause that too.
+    async fn may_have_restarted_in_gap(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
         let Some((_, witness)) = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table)) else {
-            return Ok(false);
+            return Ok(true);
         };
         let query = format!(
             "select from {name} where {time} between {committed} and clock_timestamp() and {id} <> {witness}

@@ -120,16 +120,32 @@ impl Chronology {
     }
 
     /// SQL for a row's number in `sequence`. The transaction that adds an identity column numbers the existing rows in their
-    /// physical order, so its rows all get 0, which leaves their order to their times.
+    /// physical order, so its rows all get 0, which leaves their order to their times. That does not apply if the same
+    /// transaction has created the table and its system columns, as the restore of a dump may.
     pub(crate) fn row_number(&self, sequence: &Column) -> String {
         let adding_transaction = format!(
             "select d.xmin from pg_depend d join pg_attribute a on (a.attrelid, a.attnum) = (d.refobjid, d.refobjsubid)
              where d.refclassid = 'pg_class'::regclass and d.deptype = 'i' and a.attrelid = {}::regclass and a.attname = {}
+               and not d.xmin = (select xmin from pg_attribute where attrelid = a.attrelid and attname = 'ctid')
              limit 1",
             literal(&self.table.quoted()),
             literal(&sequence.name),
         );
         format!("case when xmin = ({adding_transaction}) then 0 else {} end", sequence.quoted())
+    }
+
+    /// Whether the identity column has started again, as it does after a move by logical replication, which copies no sequences.
+    /// Either a number occurs twice, or the lowest one has both a later time and a later transaction than the highest.
+    pub(crate) async fn has_restarted(&self, client: &Client) -> Result<bool, ControlError> {
+        let (Some(identity), Ok(time)) = (self.identity(), self.write_time()) else { return Ok(false) };
+        let (table, number) = (self.table.quoted(), identity.quoted());
+        let rows = format!("select {time}, age(xmin) from {table} t order by t.{number}");
+        let query = format!(
+            "select exists (select from {table} group by {number} having count(*) > 1)
+                or exists (select from ({rows} limit 1) lowest (written, age), ({rows} desc limit 1) highest (written, age)
+                    where lowest.written > highest.written and lowest.age < highest.age)"
+        );
+        Ok(client.query_one(&query, &[]).await?.try_get(0)?)
     }
 
     /// Whether a recovery can order the rows, in an outbox of `table_count` tables. Only times compare across tables.
