@@ -20,7 +20,8 @@ pub(crate) struct Subscription {
 }
 
 /// The subscriptions for a command that does not run them. They need no topics, and other parts are not checked.
-pub(crate) fn for_command(layers: Layers) -> Result<Vec<Subscription>, ConfigurationError> {
+pub(crate) fn for_command(mut layers: Layers) -> Result<Vec<Subscription>, ConfigurationError> {
+    layers.ignore_unset_backups();
     let secrets = layers.secrets();
     let (said, mut problems, _) = layers.into_parts();
     let all = said.subscriptions.iter().filter_map(|(name, own)| typed(name, &said.plain, own, &mut problems));

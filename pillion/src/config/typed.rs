@@ -68,7 +68,10 @@ impl Configuration {
     ///
     /// # Errors
     /// Every problem at once.
-    pub(crate) fn read(layers: Layers, parts: Parts) -> Result<Self, ConfigurationError> {
+    pub(crate) fn read(mut layers: Layers, parts: Parts) -> Result<Self, ConfigurationError> {
+        if !parts.broker {
+            layers.ignore_unset_backups();
+        }
         let (secrets, initial_topics) = (layers.secrets(), layers.initial_topics().to_vec());
         let (said, problems, warnings) = layers.into_parts();
         let fixed = FixedSettings::of(&said, parts);
@@ -139,7 +142,10 @@ impl Configuration {
 ///
 /// # Errors
 /// Every problem at once.
-pub(crate) fn replica_set_access(layers: Layers) -> Result<(Option<PostgresUrl>, BrokerConfig), ConfigurationError> {
+pub(crate) fn replica_set_access(
+    mut layers: Layers,
+) -> Result<(Option<PostgresUrl>, BrokerConfig), ConfigurationError> {
+    layers.ignore_unset_backups();
     let secrets = layers.secrets();
     let (Said { plain, of_broker, .. }, problems, warnings) = layers.into_parts();
     let mut reader = Reader { settings: plain, problems, warnings };

@@ -21,6 +21,11 @@ impl Layers {
         }
     }
 
+    /// Lets a command that neither takes nor reads backups run without their destination and its credentials.
+    pub(crate) fn ignore_unset_backups(&mut self) {
+        self.ignore_unset(|key| !key.starts_with("backup.") || key.starts_with("backup.slot."));
+    }
+
     pub(super) fn report_unset(&mut self) {
         let (templates, mut problems) = (std::mem::take(&mut self.templates), Vec::new());
         let is_toml = |key: &str| templates.keys().any(|whole| whole.ends_with(key));
