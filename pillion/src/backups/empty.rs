@@ -80,6 +80,21 @@ fn has_records(directory: &Path) -> bool {
     files.any(|file| file.extension().is_some_and(|it| it == "log") && file.metadata().is_ok_and(|it| it.len() > 0))
 }
 
+/// Lets a `pillion recover` or `pillion restore` that runs beside the waiting node finish its work on the directory.
+async fn until_unlocked(directory: &Path) {
+    let path = directory.join(".lock");
+    let is_locked =
+        || path.exists() && RealDisk.lock(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+    let mut backoff = Backoff::default();
+    while is_locked() {
+        let reason = "the start waits for another process that is using the data directory";
+        if backoff.should_log(reason) {
+            tracing::warn!("{reason}");
+        }
+        sleep(RETRY_MIN).await;
+    }
+}
+
 /// The checks of one start.
 pub(crate) struct Guard {
     directory: PathBuf,
@@ -128,6 +143,7 @@ impl Guard {
                     }
                 }
                 sleep(backoff.next_delay(RETRY_MIN, RETRY_MAX)).await;
+                until_unlocked(directory).await;
             }
         }
         let is_new = if was_pending { Restore::is_vacant(directory) } else { directory.join(MARK).exists() };

@@ -57,21 +57,16 @@ impl Arguments {
             chosen.retain(|one| one.config.delivery == Delivery::ExactlyOnce);
         }
         process::run(Kind::Tool, async {
-            let mut documents = Vec::new();
-            for mut one in chosen {
-                // An empty directory stays empty until the plan is accepted, so that it can still be restored.
-                let directory = self.connectors.process().data_directory;
-                let is_refused = Restore::is_vacant(&directory) && empty::reason(&directory).is_some();
-                let stand_in = is_refused.then(tempfile::tempdir).transpose()?;
-                let mut broker = self.reach_cluster(&mut one, stand_in.as_ref().map(|it| it.path())).await?;
-                let to_replace = if is_refused { broker.as_mut() } else { None };
-                let outcome =
-                    self.recover(&mut one, to_replace).await.with_context(|| format!("connector {}", one.name));
-                if let Some(broker) = broker {
-                    broker.shutdown().await.context("the broker did not stop cleanly")?;
-                }
-                documents.push(outcome?);
+            // An empty directory stays empty until a plan is accepted, so that it can still be restored.
+            let directory = self.connectors.process().data_directory;
+            let is_refused = Restore::is_vacant(&directory) && empty::reason(&directory).is_some();
+            let stand_in = is_refused.then(tempfile::tempdir).transpose()?;
+            let mut broker = None;
+            let outcome = self.recover_all(chosen, &mut broker, stand_in.as_ref().map(|it| it.path())).await;
+            if let Some(broker) = broker {
+                broker.shutdown().await.context("the broker did not stop cleanly")?;
             }
+            let documents = outcome?;
             if self.json {
                 write_json(&mut io::stdout().lock(), &Value::from(documents))?;
             }
@@ -79,11 +74,41 @@ impl Arguments {
         })
     }
 
+    /// The connectors share `broker`, so that a waiting node cannot take the data directory between two of them.
+    async fn recover_all(
+        &self,
+        chosen: Vec<Chosen>,
+        broker: &mut Option<RunningBroker>,
+        mut stand_in: Option<&Path>,
+    ) -> Result<Vec<Value>> {
+        let mut documents = Vec::new();
+        for mut one in chosen {
+            let is_own = self.uses_own_broker(&one.config);
+            if let Some(opened) = broker.as_ref().filter(|_| is_own) {
+                connect_to(opened, &mut one.config);
+            } else if let Some(opened) = self.reach_cluster(&mut one, stand_in).await? {
+                *broker = Some(opened);
+            }
+            let to_replace = broker.as_mut().filter(|_| is_own && stand_in.is_some());
+            if to_replace.is_some() && !self.dry_run {
+                // This connector either replaces the stand-in or ends the command.
+                stand_in = None;
+            }
+            documents
+                .push(self.recover(&mut one, to_replace).await.with_context(|| format!("connector {}", one.name))?);
+        }
+        Ok(documents)
+    }
+
+    fn uses_own_broker(&self, connector: &ConnectorConfig) -> bool {
+        let process = self.connectors.process();
+        connector.bootstrap_servers == [process.first_address().unwrap_or(pillion_cdc::internal::DEFAULT_BOOTSTRAP)]
+    }
+
     /// Opens the data directory if the connector's own single broker is down.
     async fn reach_cluster(&self, one: &mut Chosen, stand_in: Option<&Path>) -> Result<Option<RunningBroker>> {
         let process = self.connectors.process();
-        let is_own = one.config.bootstrap_servers
-            == [process.first_address().unwrap_or(pillion_cdc::internal::DEFAULT_BOOTSTRAP)];
+        let is_own = self.uses_own_broker(&one.config);
         ensure!(
             !is_own || Restored::read(&process.data_directory).ok().flatten().is_none(),
             "the data directory was restored and is on hold; first start once with --resume-after-restore and on.gap=recover"
@@ -109,18 +134,19 @@ impl Arguments {
     }
 
     fn own(&self) -> Result<Configuration> {
-        Ok(Configuration::read(self.connectors.layers(|_| {}), Parts { broker: true, connector: false })?)
+        let mut layers = self.connectors.layers(|_| {});
+        layers.ignore_unset_backups();
+        Ok(Configuration::read(layers, Parts { broker: true, connector: false })?)
     }
 
-    /// Starts a broker that only this connector can find.
+    /// Starts a broker that only this command can find.
     async fn open(&self, connector: &mut ConnectorConfig, stand_in: Option<&Path>) -> Result<RunningBroker> {
         let mut config = own_broker::private(&self.own()?.broker.context("no broker is configured")?);
         if let Some(directory) = stand_in {
             config.data_directory = directory.to_owned();
         }
         let broker = Broker::start(config).await?;
-        let access = own_broker::cluster(&broker);
-        (connector.bootstrap_servers, connector.security) = (access.bootstrap_servers, access.security);
+        connect_to(&broker, connector);
         Ok(broker)
     }
 
@@ -142,13 +168,17 @@ impl Arguments {
                     counted(*missing_rows, "row")
                 )?;
             }
-            found.cautions().iter().try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
+            let shown = found.cautions();
+            shown.iter().try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
             if !self.dry_run {
                 self.confirm()?;
                 if let Some(broker) = stand_in {
                     std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
                 }
                 plan = recovery::recover(config, doubts).await?;
+                for risk in plan.iter().flat_map(Plan::cautions).filter(|risk| !shown.contains(risk)) {
+                    writeln!(out, "Caution: {}.", escaped(&risk))?;
+                }
             }
         } else if let Some(broker) = stand_in {
             // Otherwise the next start would be refused again.
@@ -196,4 +226,9 @@ impl Arguments {
         ensure!(["y", "yes"].contains(&&*response.trim().to_ascii_lowercase()), "nothing was changed");
         Ok(())
     }
+}
+
+fn connect_to(broker: &RunningBroker, connector: &mut ConnectorConfig) {
+    let access = own_broker::cluster(broker);
+    (connector.bootstrap_servers, connector.security) = (access.bootstrap_servers, access.security);
 }
