@@ -29,7 +29,7 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist. Run `pillion outbox init` or `pillion setup`, or correct publication.name. Rows committed without the publication may be missing from the stream; publish them with `pillion outbox republish`"
+        "publication {name} does not exist. Run `pillion outbox init` or `pillion setup`, or correct publication.name. Rows committed without the publication may be missing from the stream. Once it exists, a connector with on.gap=recover publishes them by itself; otherwise, publish them with `pillion outbox republish`"
     )]
     NoPublication {
         /// Its name.
