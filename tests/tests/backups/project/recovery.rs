@@ -3,7 +3,7 @@
 use anyhow::Result;
 
 use super::{Project, THREE_SLOTS, until_healthy, until_problems};
-use crate::scene::until;
+use crate::scene::{EVENTS, lines, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn times_that_the_service_sets_do_not_reorder_a_recovery() -> Result<()> {
@@ -78,4 +78,57 @@ async fn an_identity_column_that_is_added_later_does_not_reorder_the_earlier_row
     project.execute("ALTER TABLE pillion.outbox ADD seq bigint GENERATED ALWAYS AS IDENTITY").await?;
     project.send(21..=22).await?;
     project.assert_delivered(&project.run().await?, 22).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_commands_that_use_the_backups_need_their_variable() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "").await?;
+    let command = |line: &str| project.command(line).envs([("BACKUP_URL", "")]);
+    let running = project.run_with_history().await?;
+    for line in ["status", "subscription list", "outbox audit", "recover --dry-run"] {
+        command(line).succeed().await?;
+    }
+    project.stop(running).await?;
+    for line in ["run", "broker", "backup list"] {
+        assert!(command(line).fail().await?.contains("BACKUP_URL is not set"), "{line}");
+    }
+    project.drop_slots().await?;
+    project.send(4..=5).await?;
+    command("recover --yes").succeed().await?;
+    project.assert_delivered(&project.run().await?, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sequence_that_starts_again_on_a_new_server_does_not_reorder_the_gap() -> Result<()> {
+    let mut project = Project::new(THREE_SLOTS, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.send(4..=6).await?;
+    for database in super::SERVICES {
+        project.dump(database).await?;
+    }
+    project.replace_server(super::new_server(THREE_SLOTS).await?);
+    project.execute("CREATE ROLE relay LOGIN REPLICATION").await?;
+    for database in super::SERVICES {
+        project.drop_database(database).await?;
+        project.restore_dump(database).await?;
+    }
+    project.execute("ALTER TABLE pillion.outbox ALTER seq RESTART").await?;
+    project.send(7..=9).await?;
+    project.assert_delivered(&project.run().await?, 9).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_releases_an_empty_node_whose_backups_are_lost_too() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.until_confirmed().await?;
+    project.lose_volume(running).await?;
+    std::fs::remove_dir_all(project.path("store"))?;
+    let waiting = project.command("run").spawn()?;
+    waiting.log_with("`pillion recover`").await?;
+    project.command("recover --yes").succeed().await?;
+    waiting.log_with("replication started").await?;
+    let consume = project.command("consume --exit-at-end --read-committed").arg(EVENTS);
+    assert_eq!(consume.succeed().await?, lines(1..=3));
+    Ok(())
 }

@@ -45,3 +45,20 @@ async fn a_restore_does_not_restart_the_retention_of_records() -> Result<()> {
     assert_eq!(segment("moved")?.metadata()?.modified()?, appended);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compaction_does_not_restart_the_retention_of_records() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "log.cleaner.backoff.ms = 200\nlog.retention.ms = -1").await?;
+    let running = project.run_with_history().await?;
+    running.cli("topic alter --set segment.ms=1").arg(EVENTS).succeed().await?;
+    project.send(4..=4).await?;
+    project.assert_delivered(&running, 4).await?;
+    let segment = project.path(&format!("pillion-data/{EVENTS}-0/{:020}.log", 0));
+    let before_compaction = SystemTime::now();
+    running.cli("topic alter --set cleanup.policy=compact,delete").arg(EVENTS).succeed().await?;
+    let is_compacted = || async { Ok((!consume(&running, EVENTS).await?.starts_with('1')).then_some(())) };
+    wait_for("the compaction", is_compacted).await?;
+    project.stop(running).await?;
+    assert!(segment.metadata()?.modified()? < before_compaction);
+    Ok(())
+}

@@ -4,8 +4,8 @@ use anyhow::Result;
 use pillion_test_kit::{Running, tool};
 use pillion_tests::proxy::Proxy;
 
-use super::{Project, TEN_SLOTS, address, printed_command, until_healthy, until_problems};
-use crate::scene::{RESUME, lines, until};
+use super::{INSERT, Project, TEN_SLOTS, address, printed_command, until_healthy, until_problems};
+use crate::scene::{EVENTS, RESUME, lines, until};
 
 const HELD: &str = "the database of connector orders has gone back in time";
 
@@ -17,15 +17,15 @@ impl Project {
         Ok(())
     }
 
-    async fn dump(&self, database: &str) -> Result<()> {
+    pub(super) async fn dump(&self, database: &str) -> Result<()> {
         self.run_tool("pg_dump", database, &["-f", database]).await
     }
 
-    async fn restore_dump(&self, database: &str) -> Result<()> {
+    pub(super) async fn restore_dump(&self, database: &str) -> Result<()> {
         self.run_tool("pg_restore", "postgres", &["--create", database]).await
     }
 
-    async fn drop_database(&self, database: &str) -> Result<()> {
+    pub(super) async fn drop_database(&self, database: &str) -> Result<()> {
         Ok(self.postgres.connect().await?.batch_execute(&format!("DROP DATABASE {database} WITH (FORCE)")).await?)
     }
 
@@ -167,4 +167,37 @@ async fn a_dump_of_the_own_databases_is_not_taken_for_a_new_deployment() -> Resu
     }
     project.setup().succeed().await?;
     project.command("run --data-dir empty").spawn()?.log_with("may be another deployment's").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deploy_is_undone_without_a_backup_although_a_healthy_connector_shares_the_topic() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let valid_event = format!("{INSERT} VALUES ('order', 'k', 'Placed', '4') RETURNING id::text");
+    let id: String = project.postgres.connect_to("payments").await?.query_one(&valid_event, &[]).await?.get(0);
+    for database in super::SERVICES {
+        project.dump(database).await?;
+    }
+    let running = project.run().await?;
+    project.until_received(&running, 4).await?;
+    project.deploy_badly(running).await?;
+    for database in super::SERVICES {
+        project.drop_database(database).await?;
+        project.restore_dump(database).await?;
+    }
+    let running = project.run().await?;
+    until_problems(&running, |list| list.matches(HELD).count() >= 2).await?;
+    running.log_with("the outbox has been recovered").await?;
+    project.command(&format!("subscription reset payments --topic {EVENTS} --to end --execute")).succeed().await?;
+    project.stop(running).await?;
+    assert_eq!(project.received().await?, lines(1..=3));
+    let broker = project.command("broker").start().await?;
+    project.command(&format!("outbox republish --connector payments --from {id}")).succeed().await?;
+    project.stop(broker).await?;
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains(HELD)).await?;
+    project.command("recover --yes").succeed().await?;
+    project.send(5..=5).await?;
+    assert_eq!(project.until_received(&running, 5).await?, lines(1..=5));
+    Ok(())
 }
