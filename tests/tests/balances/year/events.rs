@@ -227,8 +227,10 @@ async fn long_stop(year: &mut Year) -> Result<()> {
     let old = format!("outbox WHERE seq < (SELECT seq FROM outbox WHERE id = '{id}')");
     let old_count = count(&year.services[0].database, &old).await?;
     year.pillion.restart()?;
-    until_some(&year.services[1].database, &format!("effects WHERE id = '{id}'")).await?;
-    // Expiry and pruning get their chance before the caller reads the topics.
+    let received =
+        format!("(SELECT id FROM received_events UNION ALL SELECT id::text FROM effects) e WHERE id = '{id}'");
+    until_some(&year.services[1].database, &received).await?;
+    // Expiry and pruning get their chance before the topics are read.
     let deadline = Instant::now() + Duration::from_secs(15);
     loop {
         pause(3000).await;
@@ -240,7 +242,17 @@ async fn long_stop(year: &mut Year) -> Result<()> {
         count(&year.services[0].database, &format!("outbox WHERE id = '{id}'")).await? == 1,
         "the backlog is pruned"
     );
-    Ok(())
+    // The workers may need longer than the topics' retention for the backlog, so the records are noted meanwhile.
+    let backlog = "received_events WHERE received_at < now() - interval '10 s'";
+    let deadline = Instant::now() + 2 * PATIENCE;
+    loop {
+        checks::read_topics(year).await?;
+        if count(&year.services[0].database, backlog).await? + count(&year.services[1].database, backlog).await? == 0 {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "the workers do not finish the backlog");
+        pause(5000).await;
+    }
 }
 
 /// Both are older than published events. One commits in the gap, and the other while the recovery waits for it.
