@@ -226,7 +226,9 @@ async fn long_stop(year: &mut Year) -> Result<()> {
     pause(year.services.iter().map(|service| service.retention_ms).max().unwrap_or(0) + 5000).await;
     let old = format!("outbox WHERE seq < (SELECT seq FROM outbox WHERE id = '{id}')");
     let old_count = count(&year.services[0].database, &old).await?;
-    year.pillion.restart()?;
+    // The first check of the retention comes one interval after the start, by default five minutes. Subscriptions need that
+    // time to read what was published just before the stop, and cannot even connect within this year's one second.
+    year.pillion.restart_with(&["--set=log.retention.check.interval.ms=20000"])?;
     let received =
         format!("(SELECT id FROM received_events UNION ALL SELECT id::text FROM effects) e WHERE id = '{id}'");
     until_some(&year.services[1].database, &received).await?;
@@ -242,17 +244,22 @@ async fn long_stop(year: &mut Year) -> Result<()> {
         count(&year.services[0].database, &format!("outbox WHERE id = '{id}'")).await? == 1,
         "the backlog is pruned"
     );
+    year.pillion.line_with("deleted old segments").await?;
+    // The same round continues with the other partitions.
+    pause(2000).await;
     // The workers may need longer than the topics' retention for the backlog, so the records are noted meanwhile.
     let backlog = "received_events WHERE received_at < now() - interval '10 s'";
     let deadline = Instant::now() + 2 * PATIENCE;
     loop {
         checks::read_topics(year).await?;
         if count(&year.services[0].database, backlog).await? + count(&year.services[1].database, backlog).await? == 0 {
-            return Ok(());
+            break;
         }
         ensure!(Instant::now() < deadline, "the workers do not finish the backlog");
         pause(5000).await;
     }
+    year.pillion.terminate().await?;
+    year.pillion.restart()
 }
 
 /// Both are older than published events. One commits in the gap, and the other while the recovery waits for it.
