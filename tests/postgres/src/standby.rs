@@ -39,9 +39,11 @@ impl Server {
 
     /// Promotes this standby and waits until it accepts writes.
     pub async fn promote(&self) -> Result<()> {
-        let promoted: bool = self.connect().await?.query_one("SELECT pg_promote()", &[]).await?.get(0);
-        ensure!(promoted, "the standby was not promoted in time:\n{}", self.log());
-        Ok(())
+        let client = self.connect().await?;
+        // A call that waits would hold a snapshot, which can block the replay of the remaining WAL.
+        client.batch_execute("SELECT pg_promote(wait => false)").await?;
+        let promoted = wait_until(&client, "SELECT pg_is_in_recovery()::text = $1", "false").await;
+        promoted.with_context(|| format!("the standby was not promoted in time:\n{}", self.log()))
     }
 
     /// Restarts this former primary as a standby of `primary`, and waits until it streams.
