@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use pillion_backup::Store;
 use pillion_broker::internal::advise_restore;
@@ -28,6 +28,8 @@ pub(crate) const MARK: &str = "pillion-empty";
 const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time for which an unreachable database delays the other parts.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The longest wait for a command that works on the directory. A large restore takes many minutes.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(50);
@@ -81,18 +83,25 @@ fn has_records(directory: &Path) -> bool {
 }
 
 /// Lets a `pillion recover` or `pillion restore` that runs beside the waiting node finish its work on the directory.
-async fn until_unlocked(directory: &Path) {
+async fn until_unlocked(directory: &Path, limit: Duration) -> Result<()> {
+    let deadline = Instant::now() + limit;
     let path = directory.join(".lock");
     let is_locked =
         || path.exists() && RealDisk.lock(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
     let mut backoff = Backoff::default();
     while is_locked() {
+        ensure!(
+            Instant::now() < deadline,
+            "another process is still using the data directory {}. Start again when it has ended",
+            directory.display()
+        );
         let reason = "the start waits for another process that is using the data directory";
         if backoff.should_log(reason) {
             tracing::warn!("{reason}");
         }
         sleep(RETRY_MIN).await;
     }
+    Ok(())
 }
 
 /// The checks of one start.
@@ -143,7 +152,7 @@ impl Guard {
                     }
                 }
                 sleep(backoff.next_delay(RETRY_MIN, RETRY_MAX)).await;
-                until_unlocked(directory).await;
+                until_unlocked(directory, LOCK_TIMEOUT).await?;
             }
         }
         let is_new = if was_pending { Restore::is_vacant(directory) } else { directory.join(MARK).exists() };
@@ -243,5 +252,20 @@ impl Guard {
         // The next start tries again.
         let _ = unmark(&self.directory);
         show_empty_directory(&self.watched, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_wait_for_a_locked_directory_has_a_limit() -> Result<()> {
+        let directory = tempfile::tempdir()?;
+        let lock = RealDisk.lock(&directory.path().join(".lock"))?;
+        let outcome = until_unlocked(directory.path(), TICK).await;
+        assert!(outcome.is_err_and(|error| error.to_string().contains("another process")));
+        drop(lock);
+        until_unlocked(directory.path(), LOCK_TIMEOUT).await
     }
 }
