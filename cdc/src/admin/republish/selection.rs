@@ -88,6 +88,13 @@ pub(super) async fn selection(
     let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
     let (written, written_name) = match chronology.identity() {
         Some(identity) if !chronology.has_restarted(client).await? => {
+            if chronology.has_receding_times(client).await? {
+                tracing::warn!(
+                    %table,
+                    "the identity column and the rows' times disagree. If its sequence has started again, events may be out \
+                     of order, and a start from an id may omit later events, so start from a time"
+                );
+            }
             (format!("{}, {time}", chronology.row_number(identity)), "their identity column")
         }
         _ => (time.clone(), "the time they were written"),

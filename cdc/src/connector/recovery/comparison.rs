@@ -324,7 +324,12 @@ async fn risks_of_tables(outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<V
         risks.push("the outbox has had updates and has no created_at, so old rows may be published twice".to_owned());
     }
     let lacks_evidence = diagnosis.assessment.bound.xid.is_none() && diagnosis.assessment.witnesses.is_empty();
-    if lacks_evidence && outbox.has_conflicting_orders().await? {
+    let has_unclear_order = if lacks_evidence {
+        outbox.has_conflicting_orders().await?
+    } else {
+        outbox.has_unproven_restart(&diagnosis.assessment).await?
+    };
+    if has_unclear_order {
         risks.push("the identity column and the rows' times disagree, so events may be out of order".to_owned());
     }
     Ok(risks)

@@ -259,6 +259,33 @@ impl<'a> Outbox<'a> {
         Ok(false)
     }
 
+    /// Whether a row seems to follow a witness without having a higher identity, although no restart of the sequence is proven.
+    /// A dump removes that proof, and so does advancing the sequence afterwards.
+    pub(super) async fn has_unproven_restart(&self, assessment: &Assessment) -> Result<bool> {
+        let is_later_transaction = if assessment.bound.xid.is_some() { "age(t.xmin) < pillion_age" } else { "true" };
+        for (name, witness) in &assessment.witnesses {
+            let Some(table) = self.table_of(name) else { continue };
+            let chronology = &self.chronologies[table];
+            let Some(identity) = chronology.identity().filter(|_| chronology.has_exact_times()) else { continue };
+            let query = format!(
+                "with witness (pillion_number, pillion_time, pillion_age) as
+                    (select {number}, {time}, age(xmin) from {name} where {id} = {witness} limit 1)
+                select from {name} t, witness where {number} < pillion_number and {time} > pillion_time
+                    and {time} between {committed} and clock_timestamp() and {is_later_transaction} limit 1",
+                name = self.tables[table].quoted(),
+                number = chronology.row_number(identity),
+                time = self.time(table),
+                committed = timestamp(witness.time_ms + 1),
+                id = identifier(&self.config.router.event_id),
+                witness = literal(&witness.id),
+            );
+            if self.client.query_opt(&query, &[]).await?.is_some() && !chronology.has_restarted(self.client).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether a row is later than the table's witness, but has no higher number. A service's own times can cause that too.
     async fn may_have_restarted_in_gap(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
         let Some((_, witness)) = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table)) else {

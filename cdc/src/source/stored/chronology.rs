@@ -148,6 +148,18 @@ impl Chronology {
         Ok(client.query_one(&query, &[]).await?.try_get(0)?)
     }
 
+    /// Whether a row is much older than its predecessor by identity. It is backdated, or the sequence has started again.
+    pub(crate) async fn has_receding_times(&self, client: &Client) -> Result<bool, ControlError> {
+        let (Some(identity), Ok(time)) = (self.identity(), self.write_time()) else { return Ok(false) };
+        let query = format!(
+            "select from (select {time}, lag({time}) over (order by {}, {time}) from {} t) times (own, previous)
+             where own < previous - interval '1 minute' limit 1",
+            self.row_number(identity),
+            self.table.quoted(),
+        );
+        Ok(client.query_opt(&query, &[]).await?.is_some())
+    }
+
     /// Whether a recovery can order the rows, in an outbox of `table_count` tables. Only times compare across tables.
     pub(crate) fn has_exact_order(&self, table_count: usize) -> bool {
         self.has_exact_times() || table_count == 1 && self.sequence().is_some()

@@ -103,18 +103,34 @@ async fn a_sequence_that_starts_again_on_a_new_server_does_not_reorder_the_gap()
     let mut project = Project::new(THREE_SLOTS, "").await?;
     project.stop(project.run_with_history().await?).await?;
     project.send(4..=6).await?;
-    for database in super::SERVICES {
-        project.dump(database).await?;
-    }
-    project.replace_server(super::new_server(THREE_SLOTS).await?);
-    project.execute("CREATE ROLE relay LOGIN REPLICATION").await?;
-    for database in super::SERVICES {
-        project.drop_database(database).await?;
-        project.restore_dump(database).await?;
-    }
+    move_by_dump(&mut project).await?;
     project.execute("ALTER TABLE pillion.outbox ALTER seq RESTART").await?;
     project.send(7..=9).await?;
     project.assert_delivered(&project.run().await?, 9).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_of_the_sequence_that_cannot_be_proven_is_reported() -> Result<()> {
+    for is_dumped in [true, false] {
+        let mut project = Project::new(THREE_SLOTS, "").await?;
+        project.execute("ALTER TABLE pillion.outbox ALTER seq RESTART 100").await?;
+        project.stop(project.run_with_history().await?).await?;
+        project.send(4..=4).await?;
+        project.execute("ALTER TABLE pillion.outbox ALTER seq RESTART 1").await?;
+        project.send(5..=5).await?;
+        if is_dumped {
+            move_by_dump(&mut project).await?;
+        } else {
+            project.execute("ALTER TABLE pillion.outbox ALTER seq RESTART 1000").await?;
+            project.send(6..=6).await?;
+            project.drop_slots().await?;
+        }
+        let running = project.run().await?;
+        until_problems(&running, |list| list.contains("times disagree")).await?;
+        project.until_received(&running, 4).await?;
+        project.until_received(&running, 5).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,5 +146,18 @@ async fn recover_releases_an_empty_node_whose_backups_are_lost_too() -> Result<(
     waiting.log_with("replication started").await?;
     let consume = project.command("consume --exit-at-end --read-committed").arg(EVENTS);
     assert_eq!(consume.succeed().await?, lines(1..=3));
+    Ok(())
+}
+
+async fn move_by_dump(project: &mut Project) -> Result<()> {
+    for database in super::SERVICES {
+        project.dump(database).await?;
+    }
+    project.replace_server(super::new_server(THREE_SLOTS).await?);
+    project.execute("CREATE ROLE relay LOGIN REPLICATION").await?;
+    for database in super::SERVICES {
+        project.drop_database(database).await?;
+        project.restore_dump(database).await?;
+    }
     Ok(())
 }
