@@ -66,6 +66,8 @@ pub(super) async fn lose_volume_without_backups(year: &mut Year) -> Result<()> {
     printed(year, "recover").await?.arg("--yes").succeed().await?;
     for service in &year.services {
         printed(year, &format!("subscription reset {}", service.name)).await?.succeed().await?;
+        // Their earlier rows may be pruned, in which case the rebuilt topic lacks them.
+        super::deposit_to_rare_keys(service).await?;
     }
     year.until_caught_up().await?;
     dismiss_cautions(year, "has no progress").await?;

@@ -108,7 +108,7 @@ impl Year {
         command(&folder, "setup --apply").succeed().await?;
         for service in &mut services {
             service.start(&mut random).await?;
-            service.execute(&format!("SELECT deposit('rare' || n, n) FROM generate_series(1, {RARE_KEYS}) n")).await?;
+            deposit_to_rare_keys(service).await?;
         }
         let run = configured(&folder, Pillion::server("run")).listen(address).data("data");
         let pillion = Node::start(run)?;
@@ -176,6 +176,11 @@ impl Year {
     fn client(&self, line: &str) -> Pillion {
         chosen(Pillion::new(line)).args(["--timeout", "60s", "--bootstrap", &self.listener.address().to_string()])
     }
+}
+
+/// Gives records to the partitions that the senders leave quiet, so that retention can empty them.
+async fn deposit_to_rare_keys(service: &Service) -> Result<()> {
+    service.execute(&format!("SELECT deposit('rare' || n, n) FROM generate_series(1, {RARE_KEYS}) n")).await
 }
 
 fn write_settings(folder: &TempDir, listener: &HeldPort, services: &[Service; 2]) -> Result<()> {
