@@ -133,7 +133,8 @@ class Kcat:
             run(["kcat", "-b", bootstrap, "-P", "-t", topic, "-k", each.key, *headers], each.value)
 
     def member(self, bootstrap, topic, group):
-        return ["kcat", "-b", bootstrap, "-u", "-q", "-f", "%p\t%o\t%k\t%s\t%h\n",
+        # Without -E, kcat exits when the broker is down.
+        return ["kcat", "-b", bootstrap, "-E", "-u", "-q", "-f", "%p\t%o\t%k\t%s\t%h\n",
                 "-X", "auto.offset.reset=earliest", "-G", group, topic]
 
     def event(self, line):

@@ -133,14 +133,17 @@ func copyAll(bootstrap, source, target, group, id string, count int, commit bool
 }
 
 func reading(bootstrap, topic, group string) []kgo.Opt {
-	return []kgo.Opt{
+	options := []kgo.Opt{
 		kgo.SeedBrokers(bootstrap),
 		kgo.ConsumerGroup(group),
 		kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.Balancers(kgo.RangeBalancer()),
 	}
+	if !program.DefaultIsolation {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
+	return options
 }
 
 func outgoing(records []program.Record) []*kgo.Record {

@@ -22,6 +22,9 @@ import (
 	"syscall"
 )
 
+// DefaultIsolation is true if a consumer must leave its isolation level unset.
+var DefaultIsolation = os.Getenv("DEFAULT_ISOLATION") != ""
+
 // Client is what one library does. Transact and Copy are nil where the library has no transactions.
 type Client struct {
 	Module   string // its path, for its version

@@ -27,7 +27,9 @@ func settings() *sarama.Config {
 	config.Net.MaxOpenRequests = 1
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
-	config.Consumer.IsolationLevel = sarama.ReadCommitted
+	if !program.DefaultIsolation {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	config.Consumer.Return.Errors = false
 	return config
 }

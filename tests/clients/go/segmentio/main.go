@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -47,10 +48,14 @@ func produce(bootstrap, topic string, records []program.Record) error {
 }
 
 func consume(ctx context.Context, bootstrap, topic, group string) error {
-	reader := kafka.NewReader(kafka.ReaderConfig{
+	config := kafka.ReaderConfig{
 		Brokers: []string{bootstrap}, GroupID: group, Topic: topic, StartOffset: kafka.FirstOffset,
-		IsolationLevel: kafka.ReadCommitted, MaxWait: 200 * time.Millisecond, HeartbeatInterval: time.Second,
-	})
+		MaxWait: 200 * time.Millisecond, HeartbeatInterval: time.Second,
+	}
+	if !program.DefaultIsolation {
+		config.IsolationLevel = kafka.ReadCommitted
+	}
+	reader := kafka.NewReader(config)
 	for {
 		message, err := reader.FetchMessage(ctx)
 		if ctx.Err() != nil {
@@ -64,7 +69,12 @@ func consume(ctx context.Context, bootstrap, topic, group string) error {
 			record.Headers = append(record.Headers, program.Header{Key: header.Key, Value: string(header.Value)})
 		}
 		program.PrintRecord(int32(message.Partition), message.Offset, record)
-		if err := reader.CommitMessages(context.Background(), message); err != nil {
+		err = reader.CommitMessages(context.Background(), message)
+		if errors.Is(err, net.ErrClosed) {
+			// After a restart of the broker, commits use the old connection until the reader rejoins its group.
+			continue
+		}
+		if err != nil {
 			return err
 		}
 		program.PrintCommitted(int32(message.Partition), message.Offset)
