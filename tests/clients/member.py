@@ -10,7 +10,7 @@ STOP_S = 30
 
 
 class Member:
-    def __init__(self, program, bootstrap, topic, group):
+    def __init__(self, program, bootstrap, topic, group, environment=None):
         self.program = program
         self.assigned = None
         self.records = []
@@ -19,7 +19,8 @@ class Member:
         self.errors = tempfile.TemporaryFile("w+")
         # A group of its own: whatever starts the client gets the signal too.
         self.process = subprocess.Popen(program.member(bootstrap, topic, group), stdout=subprocess.PIPE,
-                                        stderr=self.errors, text=True, start_new_session=True)
+                                        stderr=self.errors, text=True, start_new_session=True,
+                                        env={**os.environ, **(environment or {})})
         self.reader = threading.Thread(target=self.read)
         self.reader.start()
 

@@ -13,6 +13,8 @@
                                                       transactions of ID that carry the group's offsets. If END is `abort`,
                                                       the first transaction aborts and it ends
 
+With DEFAULT_ISOLATION=1 in its environment, a consumer does not set an isolation level.
+
 Record N of the producer NAME has the key `key-<N % 31>`, the value `value-NAME-N` and these headers in this order:
 
     id=NAME-N  traceparent=00-<N + 1, 32 hex digits>-<N + 1, 16 hex digits>-01  tracestate=test=nN  step=1  step=2

@@ -58,9 +58,9 @@ class Assignment(ConsumerRebalanceListener):
 
 
 def member(bootstrap, topic, group):
+    isolation = {} if program.DEFAULT_ISOLATION else {"isolation_level": "read_committed"}
     consumer = AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest",
-                                enable_auto_commit=False, isolation_level="read_committed",
-                                heartbeat_interval_ms=1000)
+                                enable_auto_commit=False, heartbeat_interval_ms=1000, **isolation)
     consumer.subscribe([topic], listener=Assignment())
     return consumer
 

@@ -66,7 +66,7 @@ def member(bootstrap, topic, group):
         "group.id": group,
         "auto.offset.reset": "earliest",
         "enable.auto.commit": False,
-        "isolation.level": "read_committed",
+        **({} if program.DEFAULT_ISOLATION else {"isolation.level": "read_committed"}),
         "partition.assignment.strategy": "range",
     })
     consumer.subscribe([topic], on_assign=lambda _, given: program.print_assigned(each.partition for each in given))

@@ -1,6 +1,9 @@
 """The command line that the Python clients share, and the records they send; ../records.py describes both."""
 
+import os
 import sys
+
+DEFAULT_ISOLATION = "DEFAULT_ISOLATION" in os.environ
 
 
 def record(name, number):

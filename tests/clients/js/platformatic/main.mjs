@@ -1,6 +1,7 @@
 // @platformatic/kafka, the maintained client in pure JavaScript; see ../program.mjs. It sends one header of a name.
 
 import { createRequire } from 'node:module'
+import process from 'node:process'
 import {
   Admin, Consumer, FetchIsolationLevels, MessagesStreamFallbackModes, MessagesStreamModes, Producer, stringDeserializers,
   stringSerializers,
@@ -35,7 +36,8 @@ function member(bootstrap, groupId) {
 
 function reading(consumer, topic) {
   return consumer.consume({
-    topics: [topic], autocommit: false, maxWaitTime: 200, isolationLevel: FetchIsolationLevels.READ_COMMITTED,
+    topics: [topic], autocommit: false, maxWaitTime: 200,
+    ...(!process.env.DEFAULT_ISOLATION && { isolationLevel: FetchIsolationLevels.READ_COMMITTED }),
     mode: MessagesStreamModes.COMMITTED, fallbackMode: MessagesStreamFallbackModes.EARLIEST,
   })
 }

@@ -110,14 +110,16 @@ public final class Client {
     }
 
     private static KafkaConsumer<String, String> consumer(String bootstrap, String group) {
-        Map<String, Object> config = Map.of(
+        Map<String, Object> config = new HashMap<>(Map.of(
                 "bootstrap.servers", bootstrap,
                 "group.id", group,
                 "auto.offset.reset", "earliest",
                 "enable.auto.commit", false,
-                "isolation.level", "read_committed",
                 "heartbeat.interval.ms", 1000,
-                "partition.assignment.strategy", RangeAssignor.class.getName());
+                "partition.assignment.strategy", RangeAssignor.class.getName()));
+        if (System.getenv("DEFAULT_ISOLATION") == null) {
+            config.put("isolation.level", "read_committed");
+        }
         return new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
     }
 

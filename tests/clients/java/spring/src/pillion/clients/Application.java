@@ -65,7 +65,9 @@ public class Application {
         Map<String, Object> all = new HashMap<>(properties);
         all.put("spring.kafka.bootstrap-servers", bootstrap);
         all.put("spring.kafka.producer.compression-type", "zstd");
-        all.put("spring.kafka.consumer.isolation-level", "read_committed");
+        if (System.getenv("DEFAULT_ISOLATION") == null) {
+            all.put("spring.kafka.consumer.isolation-level", "read_committed");
+        }
         all.put("spring.kafka.consumer.auto-offset-reset", "earliest");
         all.put("spring.kafka.consumer.heartbeat-interval", "1s");
         all.put("spring.kafka.listener.type", "batch");
