@@ -10,6 +10,7 @@ import time
 
 import kafka_tools
 from group_check import GroupCheck
+from outbox_check import check_outbox
 from programs import ConsoleTools, Kcat, Program
 from restore_check import check_restore
 from transaction_check import TransactionCheck
@@ -33,6 +34,9 @@ def checks(name, program, bootstrap):
     """What is checked of one program: names, and what to call."""
     if bootstrap == "restore":
         yield "a group outlives two lost volumes", lambda: check_restore(program)
+        return
+    if bootstrap == "outbox":
+        yield "each event once, with the default isolation", lambda: check_outbox(program)
         return
     yield "group, members join and leave", GroupCheck(bootstrap, [program], [program, program], partitions=4).run
     if name == "kafka-tools":
@@ -67,7 +71,7 @@ def main():
         note = f" (no transactions: {program.no_transactions})" if program.is_ours and program.no_transactions else ""
         verdicts.append(report(name, program.version(), checks(name, program, bootstrap), note))
     mixed = {name: programs[name] for name in TOGETHER if name in programs}
-    if len(mixed) > 1 and bootstrap != "restore":
+    if len(mixed) > 1 and bootstrap not in ("restore", "outbox"):
         clients = list(mixed.values())
         check = GroupCheck(bootstrap, clients, clients, partitions=2 * len(clients))
         verdicts.append(report("together", ", ".join(mixed), [("one topic, one group", check.run)]))

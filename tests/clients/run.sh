@@ -7,6 +7,8 @@
 #   tests/clients/run.sh HOST:PORT                          all of them
 #   tests/clients/run.sh HOST:PORT kafkajs sarama           these
 #   PILLION=PROGRAM tests/clients/run.sh restore kafkajs    these outlive the lost volume of a broker that it starts
+#   PILLION=PROGRAM tests/clients/run.sh outbox kafka-go    these read a new project's outbox topic through kills; needs
+#                                                           PostgreSQL, kcat and Maven
 #   tests/clients/run.sh list                               their names
 #   tests/peers/with.sh kafka -- tests/clients/run.sh HOST:PORT kafka-tools
 #       Kafka's own command-line tools, by a command that runs a class out of Kafka's jars
