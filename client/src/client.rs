@@ -286,6 +286,12 @@ impl Client {
     }
 }
 
+/// The number of partitions by which the client's producers place a topic's keys; `None` before its first record.
+#[must_use]
+pub fn known_partitions(client: &Client, topic: &str) -> Option<usize> {
+    client.shared.metadata.cluster().topic(topic).map(|topic| topic.partitions.len())
+}
+
 impl std::fmt::Debug for Client {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Client").field("config", &self.shared.config).finish_non_exhaustive()

@@ -30,6 +30,9 @@ pub struct ClientOptions {
     /// records for a topic that was deleted or recreated since their first one fail with UNKNOWN_TOPIC_ID.
     #[doc(hidden)]
     pub keeps_topics: bool,
+    /// Whether a pillion broker with `transaction.visibility=committed` shows this client its logs as they are.
+    #[doc(hidden)]
+    pub reads_whole_log: bool,
 }
 
 impl Default for ClientOptions {
@@ -41,6 +44,7 @@ impl Default for ClientOptions {
             max_response_size: None,
             fail_if_unreachable: false,
             keeps_topics: false,
+            reads_whole_log: false,
         }
     }
 }

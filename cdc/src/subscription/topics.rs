@@ -24,7 +24,9 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
         request_timeout: REQUEST_TIMEOUT,
         ..ClientConfig::default()
     };
-    Ok(Client::connect(config).await?)
+    let mut options = pillion_client::ClientOptions::default();
+    options.reads_whole_log = true;
+    Ok(Client::connect_with(config, options).await?)
 }
 
 /// The report of a deleted topic, with its fix.

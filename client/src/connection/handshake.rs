@@ -13,9 +13,11 @@ const FIRST_VERSION: i16 = 3;
 ///
 /// A broker that does not know the version asked for answers in version 0 with UNSUPPORTED_VERSION; it is asked again
 /// in version 0, which all speak.
-pub(super) async fn negotiate(connection: &Connection) -> Result<ApiVersions, ConnectionError> {
+pub(super) async fn negotiate(connection: &Connection, reads_whole_log: bool) -> Result<ApiVersions, ConnectionError> {
+    // The broker exempts the name that earlier releases send, so that their connectors keep working.
+    let name = if reads_whole_log { "pillion" } else { "pillion-client" };
     let request = ApiVersionsRequest {
-        client_software_name: "pillion".to_owned(),
+        client_software_name: name.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_id: None,
         node_id: -1,

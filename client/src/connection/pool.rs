@@ -91,7 +91,7 @@ impl Connector {
         let connection = Arc::new(connection);
         self.tasks.spawn(task::run(connection.clone(), self.options.clone(), self.cancelled.clone()));
         let close_unless_ready = CloseOnDrop::new(connection.clone());
-        let versions = handshake::negotiate(&connection).await?;
+        let versions = handshake::negotiate(&connection, self.options.reads_whole_log).await?;
         // Nothing else sets it, so it is unset.
         let _ = connection.versions.set(versions);
         Ok((connection, close_unless_ready))

@@ -45,7 +45,7 @@ pub(crate) use dispatch::Dispatch;
 pub use error::ProduceError;
 pub(crate) use gate::Doomed;
 pub(crate) use partition::Identity;
-pub use partitioner::murmur2;
+pub use partitioner::{murmur2, partition_of_key};
 pub use record::{Delivered, ProducerRecord};
 pub(crate) use transactions::Unenlisted;
 

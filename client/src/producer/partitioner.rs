@@ -21,7 +21,8 @@ pub fn murmur2(key: &[u8]) -> i32 {
 }
 
 /// The partition of a key among `partitions`, which is at least 1.
-pub(super) fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
+#[must_use]
+pub fn partition_of_key(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & i32::MAX) % partitions.max(1)
 }
 

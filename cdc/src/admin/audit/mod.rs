@@ -142,7 +142,7 @@ pub async fn audit(
     let router = config.new_router().map_err(AuditError::not_ready)?;
     let _lock = if options.repair { Some(repair::lock(config).await?) } else { None };
     let control = Control::connect(&config.postgres).await?;
-    let client = KafkaClient::connect(KafkaCluster::new(config).client_config()).await.map_err(AuditError::cluster)?;
+    let client = KafkaCluster::new(config).client().await.map_err(AuditError::cluster)?;
     let context = Context { config, options, router: &router, control: &control, client: &client, on_progress };
     let outcome = context.run().await;
     client.shutdown().await;
