@@ -16,6 +16,7 @@ pub(crate) mod contexts;
 mod flow;
 mod gap;
 mod lineage;
+pub(crate) mod moved_keys;
 mod schedule;
 mod stream;
 mod table_restore;
@@ -130,6 +131,7 @@ struct Shared {
     last_error_time_ms: AtomicI64,
     unexpanded_payloads: AtomicU64,
     unreadable_contexts: Mutex<contexts::UnreadableContexts>,
+    moved_keys: Mutex<Vec<moved_keys::MovedKeys>>,
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,

@@ -40,6 +40,10 @@ pub struct KafkaOptions {
     pub(crate) outbox_retention: Option<Duration>,
     /// `outbox.retention.basis=publication`.
     pub(crate) retains_from_publication: bool,
+    /// `topic.key.partitions=original`.
+    pub(crate) keeps_original_partitions: bool,
+    /// See [`declare_topic`].
+    pub(crate) declared_topics: std::collections::BTreeMap<String, Option<i32>>,
     /// `on.gap=recover`.
     pub(crate) recovers: bool,
     /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
@@ -53,6 +57,12 @@ pub struct KafkaOptions {
 /// For `pillion dev`: `on.error` applies to a row that lacks a column, and `schedule.table` may be absent if it is optional.
 pub fn tolerate_migrations(config: &mut super::ConnectorConfig, is_schedule_optional: bool) {
     (config.kafka.tolerates_missing_columns, config.kafka.schedule.is_optional) = (true, is_schedule_optional);
+}
+
+/// Names an entry of the broker's `declared.topics`. The connector finds that such a topic exists, and so applies its
+/// `topic.creation.*` settings before the first record instead.
+pub fn declare_topic(config: &mut super::ConnectorConfig, topic: &str, partitions: Option<i32>) {
+    config.kafka.declared_topics.insert(topic.to_owned(), partitions);
 }
 
 type Row = Setting<KafkaOptions, ConfigError>;
@@ -70,6 +80,8 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "the time after which the connector closes an unused connection to the cluster"),
     Row::new("producer.compression.type", codec(), "none", field!(compression),
         "the codec with which the connector compresses its batches"),
+    Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "current", field!(keeps_original_partitions),
+        "with on.partitions.changed=allow, the partitions for a captured table's keys: all current ones, or those that the topic had at first"),
     Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
         "the age at which the process deletes published outbox rows"),
     Row::new("outbox.retention.basis", choice(&[("timestamp", false), ("publication", true)]), "timestamp", field!(retains_from_publication),
@@ -125,6 +137,8 @@ impl Default for KafkaOptions {
             leadership: None,
             outbox_retention: None,
             retains_from_publication: false,
+            keeps_original_partitions: false,
+            declared_topics: Default::default(),
             recovers: false,
             configured: Vec::new(),
             has_named_slot: false,

@@ -6,6 +6,7 @@ mod epoch;
 mod errors;
 pub(crate) mod inspection;
 mod last_commit;
+mod moved_keys;
 mod partition_counts;
 pub(crate) mod predecessor;
 pub(crate) mod progress_topic;
@@ -108,6 +109,7 @@ impl KafkaCluster {
         options.connections_max_idle = self.config.kafka.connections_max_idle;
         options.max_request_size = self.config.kafka.max_request_size;
         options.stop_on_cluster_change = true;
+        options.reads_whole_log = true;
         Client::connect_with(self.client_config(), options).await
     }
 
@@ -279,10 +281,15 @@ impl Publisher for KafkaPublisher {
         self.topics.refusal(event).await
     }
 
-    async fn send(&mut self, event: OutboxEvent, asked: Asked) -> Result<Option<KafkaAcknowledgement>, PublishError> {
-        if event.key.is_some() && event.partition.is_none() && !self.topics.is_counted(&event.topic) {
-            Box::pin(self.topics.count_partitions(&event.topic)).await?;
+    async fn send(
+        &mut self,
+        mut event: OutboxEvent,
+        asked: Asked,
+    ) -> Result<Option<KafkaAcknowledgement>, PublishError> {
+        if event.key.is_some() && event.partition.is_none() && !self.topics.is_counted(&self.client, &event.topic) {
+            Box::pin(self.topics.count_partitions(&self.client, &event.topic)).await?;
         }
+        event.partition = event.partition.or_else(|| self.topics.original_partition(&event));
         if *event.topic == *self.dead_letter_topic
             && let Some(position) =
                 letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())

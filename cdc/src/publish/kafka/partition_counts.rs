@@ -79,6 +79,11 @@ impl PartitionCounts {
         self.by_topic.remove(topic).is_some() | self.ids.remove(topic).is_some()
     }
 
+    /// The number of partitions by which the topic's keys were last placed.
+    pub(super) fn count(&self, topic: &str) -> Option<usize> {
+        self.by_topic.get(topic).copied()
+    }
+
     /// Remembers what a topic has `now`, unless it had another number and that is to stop the connector.
     pub(super) fn check(
         &mut self,

@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_client::{Admin, ConfigResource, ErrorCode, Header, NewTopic};
+use pillion_client::internal::{known_partitions, partition_of_key};
+use pillion_client::{Admin, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset};
 
 use super::errors::of_admin;
 use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
-use super::{CREATE_TIMEOUT, progress_topic, recreated};
+use super::{CREATE_TIMEOUT, moved_keys, progress_topic, recreated};
 use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
 use crate::publish::PublishError;
 use crate::router::OutboxEvent;
+use crate::status::Status;
 
 /// Topics of which it is remembered what was asked; beyond it they are asked again.
 const ASKED_MAX: usize = 10_000;
@@ -34,8 +36,13 @@ pub(super) struct Topics {
     partition_counts: Arc<Mutex<PartitionCounts>>,
     on_partitions_changed: OnPartitionsChanged,
     max_request_size: Option<usize>,
-    /// Those whose partitions this publisher has counted; from then on its producer minds them.
-    counted: BTreeSet<Arc<str>>,
+    /// The partitions that this publisher has counted, by topic.
+    counted: BTreeMap<Arc<str>, usize>,
+    status: Status,
+    /// The broker's `declared.topics`, with their partitions.
+    declared: BTreeMap<String, Option<i32>>,
+    /// Whether keys stay out of added partitions. A captured row that moved would leave its old version behind for ever.
+    keeps_original_partitions: bool,
     /// Missing topics that the cluster has refused to create for [`ids`](Self::ids).
     refused: BTreeSet<Arc<str>>,
 }
@@ -52,7 +59,12 @@ impl Topics {
             partition_counts,
             on_partitions_changed: config.on_partitions_changed,
             max_request_size: config.kafka.max_request_size,
-            counted: BTreeSet::new(),
+            counted: BTreeMap::new(),
+            status: config.status.clone(),
+            declared: config.kafka.declared_topics.clone(),
+            keeps_original_partitions: config.kafka.keeps_original_partitions
+                && config.capture.is_enabled()
+                && config.on_partitions_changed == OnPartitionsChanged::Allow,
             refused: BTreeSet::new(),
         }
     }
@@ -67,10 +79,22 @@ impl Topics {
         // Letters do not expire unless the user says so, or the cluster refuses that.
         if self.letters.as_deref() == Some(topic) && !lasting.configs.iter().any(|(name, _)| name == "retention.ms") {
             lasting.configs.push(("retention.ms".to_owned(), "-1".to_owned()));
-            is_new = self.create(lasting).await.unwrap_or(false);
+            is_new = self.create(lasting.clone()).await.unwrap_or(false);
         }
         is_new = is_new || self.create(self.wanted(topic)).await?;
+        if !is_new && self.declared.contains_key(topic) {
+            self.configure_if_unused(&lasting).await?;
+        }
         self.identify(topic, is_new, [self.wanted(topic)]).await
+    }
+
+    /// Applies the settings to a declared topic that has never had a record.
+    async fn configure_if_unused(&self, wanted: &NewTopic) -> Result<(), PublishError> {
+        let ends = self.admin.list_offsets(&wanted.name, Offset::Latest).await.map_err(of_admin)?;
+        if ends.iter().any(|end| end.offset != Some(0)) {
+            return Ok(());
+        }
+        recreated::restore(&self.admin, wanted, ends.len()).await
     }
 
     /// See [`Publisher::topic_ids`](crate::publish::Publisher::topic_ids).
@@ -112,26 +136,55 @@ impl Topics {
             configs.retain(|(name, _)| !limits.contains(&name.as_str()));
             configs.extend(limits.map(|name| (name.to_owned(), "-1".to_owned())));
         }
+        let partitions = self.declared.get(topic).copied().flatten().unwrap_or(partitions);
         NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }
     }
 
-    pub(super) fn is_counted(&self, topic: &str) -> bool {
-        self.counted.contains(topic)
+    /// Whether the topic's count is current. With `on.partitions.changed=stop`, the producer refuses a change by itself.
+    pub(super) fn is_counted(&self, client: &Client, topic: &str) -> bool {
+        self.counted.get(topic).is_some_and(|counted| {
+            self.on_partitions_changed == OnPartitionsChanged::Stop
+                || self.keeps_original_partitions
+                || known_partitions(client, topic) <= Some(*counted)
+        })
     }
 
     /// To be called before the first record that goes where its key says.
     ///
     /// # Errors
     /// [`PublishError`]; also when keys must stay and the topic has another number of partitions than it had.
-    pub(super) async fn count_partitions(&mut self, topic: &Arc<str>) -> Result<(), PublishError> {
-        let now = self.partitions_of(topic).await?;
+    pub(super) async fn count_partitions(&mut self, client: &Client, topic: &Arc<str>) -> Result<(), PublishError> {
+        let mut now = self.partitions_of(topic).await?;
+        let before = self.partition_counts.lock().count(topic).unwrap_or(now);
+        if before < now && self.keeps_original_partitions {
+            tracing::warn!(%topic, "only the first {before} of the topic's {now} partitions are used, because topic.key.partitions=original");
+            now = before;
+        } else if before < now && self.on_partitions_changed == OnPartitionsChanged::Allow {
+            self.report_growth(client, topic, before, now).await;
+        }
         let checked = self.partition_counts.lock().check(topic, now, self.on_partitions_changed);
         checked.map_err(|changed| PublishError::Refused(changed.into()))?;
         if self.counted.len() >= ASKED_MAX {
             self.counted.clear();
         }
-        self.counted.insert(Arc::clone(topic));
+        self.counted.insert(Arc::clone(topic), now);
         Ok(())
+    }
+
+    /// The partition of a record whose key must stay out of added partitions.
+    pub(super) fn original_partition(&self, event: &OutboxEvent) -> Option<i32> {
+        if !self.keeps_original_partitions {
+            return None;
+        }
+        Some(partition_of_key(event.key.as_ref()?, *self.counted.get(&event.topic)? as i32))
+    }
+
+    async fn report_growth(&self, client: &Client, topic: &Arc<str>, before: usize, now: usize) {
+        let change = format!("topic {topic} went from {before} to {now} partitions");
+        match moved_keys::risk(client, topic, before).await {
+            Some(risk) => self.status.add_moved_keys(topic, format!("{change}, and {risk}")),
+            None => tracing::info!("{change}, and its groups had read all earlier records"),
+        }
     }
 
     /// What a progress record is to say of the topics.
