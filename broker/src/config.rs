@@ -4,6 +4,7 @@ pub(crate) mod authentication;
 pub(crate) mod authorization;
 pub(crate) mod cluster;
 pub(crate) mod consumer_groups;
+pub(crate) mod declared_topics;
 mod dynamic;
 pub(crate) mod group;
 mod kept;
@@ -154,6 +155,10 @@ pub struct BrokerConfig {
     pub(crate) journal_bytes: Option<u64>,
     /// `delete.topic.enable`.
     pub(crate) delete_topics: bool,
+    /// `declared.topics`.
+    pub(crate) declared_topics: Vec<declared_topics::DeclaredTopic>,
+    /// Whether `group.added.partitions.reset` is `earliest`.
+    pub(crate) reads_added_partitions: bool,
     /// The listeners' security protocols, with their TLS and SASL settings.
     pub(crate) authentication: authentication::AuthenticationSettings,
     /// The authorizer's and the quotas' settings.
@@ -211,6 +216,8 @@ impl BrokerConfig {
             partitions_max: None,
             journal_bytes: None,
             delete_topics: false,
+            declared_topics: Vec::new(),
+            reads_added_partitions: false,
             authentication: Default::default(),
             authorization: Default::default(),
             consumer_groups: Default::default(),

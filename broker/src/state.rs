@@ -1,8 +1,10 @@
 //! What every handler reaches: configuration, topics, and the means to make and delete them.
 
+mod added_partitions;
 mod admission;
 mod alterations;
 pub(crate) mod cluster;
+mod declared_topics;
 mod deletion;
 mod internal_topics;
 pub(crate) mod rejoining;

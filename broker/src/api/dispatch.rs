@@ -217,6 +217,16 @@ impl Call {
         ClientName { id: self.header.client_id.clone(), address: self.session.peer.ip() }
     }
 
+    /// Whether the client is one of pillion's connectors or subscriptions.
+    pub(crate) fn reads_whole_log(&self) -> bool {
+        self.session.reads_whole_log.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// Whether the client is shown the committed view of the topics that are not internal.
+    pub(crate) fn has_view(&self) -> bool {
+        self.broker.config.has_committed_view() && !self.reads_whole_log()
+    }
+
     /// The connection's permissions, for filtering listings and for checks after the call is gone.
     pub(crate) fn access(&self) -> Access {
         Access::new(self.broker.authorizer.as_ref(), &self.session.principal, self.session.peer.ip())

@@ -28,6 +28,8 @@ pub(crate) struct LogConfig {
     pub(crate) retention_ms: i64,
     /// Whether that time begins no earlier than a segment's last append (`log.retention.basis`).
     pub(crate) retains_from_append: bool,
+    /// Whether clients are shown only committed records (`transaction.visibility`).
+    pub(crate) has_committed_view: bool,
     /// Bytes that are kept; −1 for all (`retention.bytes`).
     pub(crate) retention_bytes: i64,
     /// Milliseconds that a deleted segment's files stay under another name (`file.delete.delay.ms`).
@@ -62,6 +64,7 @@ impl Default for LogConfig {
             flush_ms: i64::MAX,
             retention_ms: WEEK_MS,
             retains_from_append: false,
+            has_committed_view: false,
             retention_bytes: -1,
             file_delete_delay_ms: 60_000,
             delete: true,
@@ -110,6 +113,7 @@ impl LogConfig {
             flush_ms: topic.flush_ms(),
             retention_ms: topic.retention_ms(),
             retains_from_append: topic.retains_from_append(),
+            has_committed_view: topic.has_committed_view(),
             retention_bytes: topic.retention_bytes(),
             file_delete_delay_ms: topic.file_delete_delay_ms(),
             delete: cleanup.delete,

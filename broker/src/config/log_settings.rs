@@ -62,6 +62,11 @@ impl LogSettings {
 }
 
 impl BrokerConfig {
+    /// Whether `transaction.visibility` is `committed`.
+    pub(crate) fn has_committed_view(&self) -> bool {
+        self.log.topics.has_committed_view
+    }
+
     /// Adapts the settings that were not given explicitly to the data directory's volume.
     pub(crate) fn fit_to_volume(&mut self, volume: Volume) {
         self.log.topics.volume = volume;
@@ -139,4 +144,6 @@ fn own_rows() -> Vec<Setting> { vec![
     Setting::new("producer.id.expiration.ms", millis(Int, 1).duration(1),
         "86400000", field!(log.producer_id_expiration),
         "how long the broker keeps the state of an idle producer").applied(AtRunTime),
+    Setting::new("transaction.visibility", choice(&[("all", false), ("committed", true)]), "all", field!(log.topics.has_committed_view),
+        "the batches that consumers are sent: all, as in Kafka, or only committed records, whatever their isolation level"),
 ] }

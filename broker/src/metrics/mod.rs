@@ -5,6 +5,7 @@
 //!
 //! Invariant: counters only grow while the process runs, whatever becomes of topics.
 
+mod aborted_reads;
 mod damage;
 mod histogram;
 mod snapshot;
@@ -45,6 +46,7 @@ impl Counter {
 pub(crate) struct Metrics {
     /// Request latencies, in the order of the dispatch table.
     pub(crate) requests: Vec<Histogram>,
+    pub(crate) aborted_reads: aborted_reads::AbortedReads,
     /// Bytes read from connections.
     pub(crate) received_bytes: Counter,
     /// Bytes written to connections, those sent from files among them.

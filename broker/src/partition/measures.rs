@@ -2,9 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Partition;
+use super::{Partition, State};
 use crate::clock::now_ms;
 use crate::metrics::TopicSnapshot;
+use crate::storage::log::ReadFrom;
 
 impl Partition {
     /// So many bytes of it are on their way to someone who fetches.
@@ -14,19 +15,24 @@ impl Partition {
     }
 
     /// The lag of a consumer that has committed `offset`: 0 if only transaction markers and aborted records follow, and
-    /// otherwise the offsets up to the high watermark.
+    /// otherwise the offsets up to the high watermark or, in the committed view, up to the last record.
     pub(crate) fn lag(&self, offset: i64) -> u64 {
         let state = self.state.lock();
-        let offsets = state.high_watermark.offset.saturating_sub(offset).max(0).unsigned_abs();
+        let offsets = self.measured_end(&state).saturating_sub(offset).max(0).unsigned_abs();
         if state.log.has_records_from(offset) { offsets } else { 0 }
     }
 
-    /// The offsets from which a `read_committed` consumer would receive a record.
+    /// The offsets from which a `read_committed` consumer would receive a record. It may block.
     pub(crate) fn consumable(&self) -> std::ops::Range<i64> {
         let offsets = self.offsets();
+        if self.has_view()
+            && let Ok(end) = self.visible_end(ReadFrom::Disk)
+        {
+            return offsets.log_start_offset..end;
+        }
         // A consumer that waits for an open transaction may rest on the previous transaction's marker.
         let stable = offsets.last_stable_offset - i64::from(offsets.last_stable_offset < offsets.high_watermark);
-        offsets.log_start_offset..stable.min(self.state.lock().log.records_end())
+        offsets.log_start_offset..stable.min(self.state.lock().records_end())
     }
 
     pub(crate) fn note_start_fetched(&self) {
@@ -53,8 +59,16 @@ impl Partition {
         topic.offline_partitions += usize::from(state.closed.is_some());
         topic.log_bytes += state.log.size();
         topic.log_start_offsets += state.log.log_start_offset();
-        topic.high_watermarks += state.high_watermark.offset;
+        topic.high_watermarks += self.measured_end(&state);
         topic.appended_records += state.appended_records;
         topic.appended_bytes += state.appended_bytes;
+    }
+
+    /// The high watermark, without the hidden batches that end a log with the committed view. Reads no file.
+    fn measured_end(&self, state: &State) -> i64 {
+        if self.internal || !state.log.config().has_committed_view {
+            return state.high_watermark.offset;
+        }
+        state.high_watermark.offset.min(state.records_end()).max(state.log.log_start_offset())
     }
 }

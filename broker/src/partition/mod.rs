@@ -18,6 +18,7 @@ mod memory;
 mod offline;
 mod reading;
 mod replica;
+pub(crate) mod scan;
 mod signal;
 mod space;
 pub(crate) mod sync;
@@ -26,8 +27,10 @@ mod sync_state;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
+mod trimming;
 mod upkeep;
 pub(crate) mod validate;
+mod view;
 mod waiters;
 
 use std::sync::Arc;
@@ -139,6 +142,8 @@ struct State {
     appended_bytes: u64,
     /// The log's share of the totals in [`LogMemory`].
     charged: LogUsage,
+    view: view::ViewCache,
+    trimming: trimming::Trimming,
 }
 
 /// Where a partition stands.
@@ -170,6 +175,8 @@ impl Partition {
             appended_records: 0,
             appended_bytes: 0,
             charged: LogUsage::default(),
+            view: view::ViewCache::default(),
+            trimming: trimming::Trimming::default(),
         };
         if state.replica.is_some() {
             state.log.snapshot_retries();
@@ -199,6 +206,11 @@ impl Partition {
     /// Its number.
     pub(crate) fn index(&self) -> i32 {
         self.index
+    }
+
+    /// Whether it belongs to one of the coordinators' topics.
+    pub(crate) fn is_internal(&self) -> bool {
+        self.internal
     }
 
     /// Whether writes here have lately taken long, so that a worker had better not wait for one.

@@ -6,7 +6,7 @@ use crate::storage::log::{
 };
 
 /// Times that a reader looks again when segments are deleted or compacted under it.
-const ATTEMPTS_MAX: usize = 100;
+pub(super) const ATTEMPTS_MAX: usize = 100;
 
 /// How long the largest timestamp is waited for to become visible; after that there is no answer, as in Kafka.
 const SYNC_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(5);
@@ -107,7 +107,7 @@ impl Partition {
 
     /// Takes a view with the partition held, and looks in it without; once more when segments were deleted or compacted
     /// under it.
-    fn look<W, T>(
+    pub(super) fn look<W, T>(
         &self,
         take: impl Fn(&State) -> Result<(LogView, W), LogError>,
         find: impl Fn(&LogView, &W) -> Result<T, LogError>,
@@ -154,6 +154,22 @@ impl Partition {
         state.log.segments().check_range(from).is_err() || state.log.segments().tells_of_aborted(from)
     }
 
+    /// Checks that a reader may stand at `offset`.
+    ///
+    /// # Errors
+    /// [`LogError::OffsetOutOfRange`].
+    pub(crate) fn check_range(&self, offset: i64) -> Result<(), LogError> {
+        self.state.lock().log.segments().check_range(offset)
+    }
+
+    /// The error for a failed read of one of its slices.
+    pub(crate) fn read_error(&self, source: std::io::Error) -> LogError {
+        match source.kind() {
+            std::io::ErrorKind::WouldBlock => LogError::NotCached,
+            _ => LogError::Io { path: format!("{}-{}", self.topic, self.index).into(), source },
+        }
+    }
+
     /// Whether `offset` is in a segment that nothing is appended to any more. A read of it ends with that segment.
     pub(crate) fn is_in_closed_segment(&self, offset: i64) -> bool {
         self.state.lock().log.segments().is_in_closed_segment(offset)
@@ -189,9 +205,19 @@ impl Partition {
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<Option<TimestampedOffset>, LogError> {
+        self.first_from(0, timestamp, isolation)
+    }
+
+    /// As [`Partition::first_at_or_after`], among the records from offset `from` on.
+    pub(super) fn first_from(
+        &self,
+        from: i64,
+        timestamp: i64,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, LogError> {
         let take = |state: &State| {
             let end = state.unstable_from(isolation).unwrap_or(state.high_watermark.offset);
-            Ok((state.log.segments().view_timestamp(timestamp), (state.log.log_start_offset(), end)))
+            Ok((state.log.segments().view_timestamp(timestamp, from), (state.log.log_start_offset().max(from), end)))
         };
         let pool = &self.shared.decompression;
         self.look(take, |view, (start, end)| view.first_at_or_after_within(pool, timestamp, *start, *end))
@@ -212,7 +238,7 @@ impl Partition {
         largest.map_or(Ok(None), |timestamp| self.first_at_or_after(timestamp, isolation))
     }
 
-    fn readable(&self) -> Result<parking_lot::MutexGuard<'_, State>, LogError> {
+    pub(super) fn readable(&self) -> Result<parking_lot::MutexGuard<'_, State>, LogError> {
         let state = self.state.lock();
         match &state.unreadable {
             Some(unreadable) => Err(LogError::Offline(unreadable.reason.clone())),

@@ -1,5 +1,6 @@
 mod memory;
 mod upkeep;
+mod view;
 
 use std::path::PathBuf;
 use std::sync::mpsc;
@@ -35,10 +36,20 @@ fn partition_within(
     config: LogConfig,
     memory: LogMemory,
 ) -> Arc<Partition> {
-    disk.create_directory(&PathBuf::from("/data")).expect("makes");
-    let files = Arc::new(OpenFiles::new(Arc::new(disk.clone()), 16));
     let opening =
         Opening { clean: false, recovery_point: 0, is_known: true, log_start_offset: 0, cleaned_to: None, now_ms: 0 };
+    opened_partition(disk, durability, config, memory, opening)
+}
+
+fn opened_partition(
+    disk: &SimulatedDisk,
+    durability: Durability,
+    config: LogConfig,
+    memory: LogMemory,
+    opening: Opening,
+) -> Arc<Partition> {
+    disk.create_directory(&PathBuf::from("/data")).expect("makes");
+    let files = Arc::new(OpenFiles::new(Arc::new(disk.clone()), 16));
     let directory = PathBuf::from("/data/t-0");
     let log = Log::open(Arc::clone(&files), &directory, Uuid::nil(), Arc::new(config), opening).expect("opens");
     disk.sync_all(&directory).expect("syncs");

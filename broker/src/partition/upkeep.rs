@@ -57,10 +57,11 @@ impl Partition {
     pub(crate) fn checkpoint_written(&self, checkpoint: &PartitionCheckpoint) {
         let mut state = self.state.lock();
         state.log.recovery_point_written(checkpoint.recovery_point);
+        state.trimming.checkpointed_start = checkpoint.log_start_offset;
         if let Some(start) = state.planned_start.min(checkpoint.log_start_offset).filter(|_| state.is_follower()) {
             state.log.advance_log_start(start);
             state.planned_start.take_if(|planned| *planned == start);
-            if state.log.has_segments_below_start() {
+            if state.log.has_segments_below_start() || self.awaits_trimming(&state) {
                 self.shared.maintenance.segment_closed();
             }
         }
@@ -78,9 +79,13 @@ impl Partition {
     /// [`LogError::Io`].
     pub(crate) fn write_checkpoint(self: &Arc<Self>) -> Result<(), LogError> {
         let _upkeep = self.upkeep.read();
+        let needs_recovery_point = |state: &State| {
+            let delays_trimming = self.awaits_trimming(state) && state.log.recovery_point() < state.log.end().segment;
+            delays_trimming || state.log.bytes_unchecked() >= UNCHECKED_BYTES
+        };
         let unsaved = {
             let state = self.state.lock();
-            let is_due = state.log.bytes_unchecked() >= UNCHECKED_BYTES || state.log.waits_for_epochs();
+            let is_due = needs_recovery_point(&state) || state.log.waits_for_epochs();
             if state.closed.is_some() || !is_due {
                 return Ok(());
             }
@@ -100,7 +105,7 @@ impl Partition {
         if state.closed.is_some() {
             return Ok(());
         }
-        if state.log.bytes_unchecked() >= UNCHECKED_BYTES {
+        if needs_recovery_point(&state) {
             state.log.prepare_checkpoint()?;
         }
         if !state.log.awaits_sync() {
@@ -152,14 +157,16 @@ impl Partition {
         self.schedule_sync();
     }
 
-    /// The offsets that retention would delete now. A follower has none.
+    /// The offsets that retention would delete now. A follower has none. Blocks.
     pub(crate) fn expiring(&self, now_ms: i64) -> Range<i64> {
         let state = self.state.lock();
         let start = state.log.log_start_offset();
         if state.closed.is_some() || state.is_follower() {
             return start..start;
         }
-        start..state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms)
+        let end = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
+        drop(state);
+        start..self.start_after_expiry(start..end)
     }
 
     /// Moves the log's start to the end of [`Partition::expiring`]; whether segments are to go. The caller writes the new
@@ -184,17 +191,18 @@ impl Partition {
     /// # Errors
     /// [`LogError::Io`].
     pub(crate) fn remove_segments(self: &Arc<Self>, now_ms: i64) -> Result<usize, LogError> {
-        let _upkeep = self.upkeep.read();
+        let upkeep = self.upkeep.read();
         // The closed segments go even if the roll fails, and make room for the next attempt.
         let rolled = self.roll_if(now_ms, Log::is_active_below_start);
         let removed = self.remove_closed_segments(now_ms)?;
-        rolled.map(|()| removed)
+        drop(upkeep);
+        rolled.and_then(|()| self.trim_first_segment(now_ms)).map(|()| removed)
     }
 
     /// Whether [`Partition::remove_segments`] has something to do.
     pub(crate) fn has_segments_below_start(&self) -> bool {
         let state = self.state.lock();
-        state.closed.is_none() && state.log.has_segments_below_start()
+        state.closed.is_none() && (state.log.has_segments_below_start() || self.awaits_trimming(&state))
     }
 
     /// Frees what a nearly full disk cannot wait for: removes deleted segments' files, unless `file.delete.delay.ms` was
@@ -215,7 +223,7 @@ impl Partition {
     }
 
     /// Rolls the active segment if `is_due`, and syncs the roll unless a sync thread is about to. Blocks.
-    fn roll_if(self: &Arc<Self>, now_ms: i64, is_due: impl FnOnce(&Log) -> bool) -> Result<(), LogError> {
+    pub(super) fn roll_if(self: &Arc<Self>, now_ms: i64, is_due: impl FnOnce(&Log) -> bool) -> Result<(), LogError> {
         let mut state = self.state.lock();
         if state.closed.is_some() || !is_due(&state.log) {
             return Ok(());

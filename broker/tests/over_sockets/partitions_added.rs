@@ -3,6 +3,7 @@
 use pillion_wire::messages::CreatePartitionsRequest;
 use pillion_wire::messages::create_partitions::{CreatePartitionsAssignment, CreatePartitionsTopic};
 
+use crate::groups::member;
 use crate::support::{Client, TestBroker, batch, create_topic, metadata, produce, read_all};
 
 fn add(client: &mut Client, name: &str, count: i32, assigned: Option<&[&[i32]]>, validate_only: bool) -> i16 {
@@ -64,4 +65,32 @@ fn what_is_no_increase_or_names_other_nodes_is_refused() {
     assert_eq!((results.len(), results[0].error_code), (1, 42), "which of the two would hold?");
     assert_eq!(add(&mut client, "t", 3, Some(&[&[1]]), false), 0);
     assert_eq!(partitions(&mut client), 3);
+}
+
+#[test]
+fn only_the_setting_starts_a_topics_groups_at_the_beginning_of_added_partitions() {
+    for (reset, expected) in [("client", -1), ("earliest", 0)] {
+        let broker = TestBroker::fresh(&[("group.added.partitions.reset", reset)]);
+        let mut client = member::coordinator(&broker);
+        let id = create_topic(&mut client, "t", 1, &[]);
+        create_topic(&mut client, "other", 1, &[]);
+        assert_eq!(member::commit(&mut client, "reader", "t", 0, 7), 0);
+        assert_eq!(member::commit(&mut client, "stranger", "other", 0, 0), 0);
+        member::join(&mut client, "reader", 5);
+        assert_eq!(add(&mut client, "t", 2, None, false), 0);
+        let offsets = [("reader", 0), ("reader", 1), ("stranger", 1)]
+            .map(|(group, partition)| member::fetch(&mut client, group, ("t", id), partition, 8).committed_offset);
+        assert_eq!(offsets, [7, expected, -1]);
+    }
+}
+
+#[test]
+fn declared_topics_are_created_and_grown_but_never_shrunk_or_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    for (offset, (list, expected)) in (0..).zip([("t:2", 2), ("t:1", 2), ("t:3", 3), ("t", 3), ("", 3)]) {
+        let broker = TestBroker::start(directory.path(), &[("declared.topics", list), ("num.partitions", "5")]);
+        assert_eq!(partitions(&mut broker.client()), expected, "{list}");
+        assert_eq!(produce(&mut broker.client(), "t", 1, batch(&["kept"])).base_offset, offset);
+        broker.stop();
+    }
 }

@@ -18,3 +18,4 @@ mod recovery;
 mod set;
 mod surviving_state;
 mod terms;
+mod view;

@@ -13,3 +13,4 @@ mod power_cuts;
 pub(crate) mod producer;
 mod regressions;
 mod versions;
+pub(crate) mod view;

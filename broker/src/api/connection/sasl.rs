@@ -145,7 +145,7 @@ impl Sasl {
 
     fn versions(&mut self, peer: &Peer<'_>, request: &Parsed) -> Result<(), Refusal> {
         let response = match request.body {
-            Some(_) => api_versions::response(peer.broker, &decode(request)?, request.header.api_version),
+            Some(_) => api_versions::response(peer.broker, peer.session, &decode(request)?, request.header.api_version),
             None => api_versions::unsupported(),
         };
         if response.error_code == 0 {

@@ -5,6 +5,8 @@
 //! of version 3 cannot read one whose lowest level is 0 (KAFKA-17011). Clients of version 5 may say whom they expect:
 //! where an address has become another broker's, they are sent back to their bootstrap addresses (KIP-1242).
 
+use std::sync::atomic::Ordering;
+
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use pillion_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -12,22 +14,32 @@ use pillion_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::api::dispatch::{APIS, Call, Flow};
 use crate::api::features::{self, FEATURES, Feature};
 use crate::api::network::Responder;
+use crate::api::network::session::Session;
 use crate::state::BrokerState;
 
 /// The node id of a client that takes whichever it reaches.
 const ANY_NODE: i32 = -1;
+/// The software name of pillion's connectors and subscriptions, which need the real offsets of markers and open transactions.
+/// Every release sends it, so an older connector also works with a broker that has the committed view.
+const WHOLE_LOG_READER: &str = "pillion";
 
 /// Answers the list.
 pub(crate) fn handle(call: Call, request: ApiVersionsRequest) -> Flow {
-    let response = response(&call.broker, &request, call.version());
+    let response = response(&call.broker, &call.session, &request, call.version());
     call.answer(&response)
 }
 
-/// The response to a request in a supported version.
-pub(crate) fn response(broker: &BrokerState, request: &ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
+/// The response to a request in a supported version. It also records the kind of client in its session.
+pub(crate) fn response(
+    broker: &BrokerState,
+    session: &Session,
+    request: &ApiVersionsRequest,
+    version: i16,
+) -> ApiVersionsResponse {
     if let Err(error) = check(request, version, broker) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
+    session.reads_whole_log.store(request.client_software_name == WHOLE_LOG_READER, Ordering::Relaxed);
     let lowest = if version == 3 { 1 } else { 0 };
     ApiVersionsResponse {
         supported_features: FEATURES.iter().filter(|feature| feature.min >= lowest).map(supported).collect(),

@@ -84,6 +84,9 @@ fn add(call: &mut Call, asked: &CreatePartitionsTopic, validate_only: bool) -> R
         return Ok(());
     }
     mutation_quota::charge(&mut call.responder, QUOTA_ERROR_SINCE, (count - held) as usize)?;
+    broker.start_groups_in_added_partitions(&topic, count).map_err(|code| {
+        (ErrorCode::RequestTimedOut, format!("the offsets of the topic's groups cannot be stored ({code}). Try again"))
+    })?;
     broker.add_partitions(&asked.name, count).map_err(|error| match &error {
         TopicRefusal::Change(TopicChangeError::Exists(_)) => (ErrorCode::InvalidPartitions, error.to_string()),
         TopicRefusal::Limit(_) => (ErrorCode::PolicyViolation, error.to_string()),

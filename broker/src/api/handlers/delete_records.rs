@@ -24,9 +24,12 @@ use crate::partition::Partition;
 use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::in_words;
+use crate::storage::log::ReadFrom;
 
 /// What stands for the log start offset where there is an error.
 const NO_OFFSET: i64 = -1;
+/// The offset in a request that stands for the partition's end.
+const END: i64 = -1;
 /// The longest wait for followers, whatever the request's timeout. Clients retry after it.
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
@@ -138,7 +141,12 @@ fn plan(topic: Option<&Topic>, asked: &DeleteRecordsPartition) -> Result<i64, Er
     if policy.compact && !policy.delete {
         return Err(ErrorCode::PolicyViolation);
     }
-    partition.plan_start(asked.offset).map_err(|error| {
+    // Consumers of the committed view rest at its end, and must stay in range.
+    let offset = match asked.offset {
+        END if partition.has_view() => partition.committed_end(ReadFrom::Disk),
+        offset => Ok(offset),
+    };
+    offset.and_then(|offset| partition.plan_start(offset)).map_err(|error| {
         let code = ErrorCode::from(&error);
         if code == ErrorCode::KafkaStorageError {
             tracing::warn!(topic = %topic.name, partition = asked.partition_index, %error, "cannot delete records");

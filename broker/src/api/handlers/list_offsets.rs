@@ -22,8 +22,8 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::check_leader;
 use crate::partition::{Isolation, Partition};
 use crate::security::{Operation, Resource};
-use crate::storage::log::SKIPPED_EPOCHS;
 use crate::storage::log::TimestampedOffset;
+use crate::storage::log::{ReadFrom, SKIPPED_EPOCHS};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -36,7 +36,8 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 pub(crate) fn handle(call: Call, request: ListOffsetsRequest) -> Flow {
     let looks_inside =
         |partition: &ListOffsetsPartition| partition.timestamp >= 0 || partition.timestamp == MAX_TIMESTAMP;
-    if request.topics.iter().flat_map(|topic| &topic.partitions).any(looks_inside) {
+    // The end of the committed view may have to be read from the disk too.
+    if call.has_view() || request.topics.iter().flat_map(|topic| &topic.partitions).any(looks_inside) {
         return blocking(move || {
             let response = list(&call, &request);
             call.answer(&response);
@@ -65,8 +66,9 @@ fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
                 .and_then(|held| {
                     check_leader(broker)?;
                     check_leader_epoch(partition.current_leader_epoch, broker.leader_epoch())?;
-                    let (mut found, mut epoch) =
-                        find(held, partition.timestamp, Isolation::from_level(request.isolation_level))?;
+                    let isolation = Isolation::from_level(request.isolation_level);
+                    let has_view = call.has_view() && !held.is_internal();
+                    let (mut found, mut epoch) = find(held, partition.timestamp, isolation, has_view)?;
                     if let Some(rejoining) = &broker.rejoining
                         && partition.timestamp == LATEST
                         && rejoining.is_resetting(&client, &asked.name, index, Instant::now())
@@ -128,6 +130,7 @@ fn find(
     partition: &Partition,
     timestamp: i64,
     isolation: Isolation,
+    has_view: bool,
 ) -> Result<(TimestampedOffset, Option<i32>), ErrorCode> {
     if partition.is_offline() {
         return Err(ErrorCode::KafkaStorageError);
@@ -140,6 +143,12 @@ fn find(
     let at = |offset| TimestampedOffset { offset, timestamp: -1 };
     let known = |epoch: i32| Some(epoch).filter(|epoch| *epoch >= 0);
     let found = match timestamp {
+        LATEST if has_view => match partition.listed_end(isolation, ReadFrom::Disk) {
+            Ok(end) => return Ok((at(end), known(partition.latest_epoch()))),
+            Err(error) => Err(error),
+        },
+        MAX_TIMESTAMP if has_view => partition.visible_with_max_timestamp(isolation),
+        0.. if has_view => partition.first_visible_at_or_after(timestamp, isolation),
         LATEST => return Ok((at(end), known(partition.latest_epoch()))),
         EARLIEST | EARLIEST_LOCAL => {
             return Ok((at(offsets.log_start_offset), known(partition.epoch_at(offsets.log_start_offset))));

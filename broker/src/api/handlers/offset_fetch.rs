@@ -15,6 +15,7 @@ use pillion_wire::messages::offset_fetch::{
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use pillion_wire::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use super::gathering::Gathering;
@@ -26,6 +27,7 @@ use crate::coordinator::groups::shard::GroupShard;
 use crate::metadata::catalogue::TopicsSnapshot;
 use crate::security::{Access, Operation, Resource};
 use crate::state::rejoining::{ClientName, Rejoining};
+use crate::storage::log::{LogError, ReadFrom};
 
 /// The first version that names topics by id.
 const BY_ID: i16 = 10;
@@ -43,8 +45,17 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
     let topics = call.broker.topics.snapshot();
     let access = call.access();
     let client = Arc::new(call.client_name());
+    let view = call.has_view().then(|| (Arc::clone(&topics), Handle::current()));
     let responder = call.responder;
-    let gathering = Arc::new(Gathering::new(groups.len(), move |groups| respond(responder, version, groups)));
+    let gathering = Arc::new(Gathering::new(groups.len(), move |mut groups: Vec<_>| match view {
+        Some((topics, runtime)) if !lower_to_view(&topics, &mut groups, ReadFrom::Memory) => {
+            runtime.spawn_blocking(move || {
+                lower_to_view(&topics, &mut groups, ReadFrom::Disk);
+                respond(responder, version, groups);
+            });
+        }
+        _ => respond(responder, version, groups),
+    }));
     for (position, asked) in groups.into_iter().enumerate() {
         let asked = Asked {
             version,
@@ -74,6 +85,23 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
         }
     }
     Flow::Done
+}
+
+/// Lowers the offsets that are beyond the end of the committed view. Returns false if that needs the disk.
+fn lower_to_view(topics: &TopicsSnapshot, groups: &mut [OffsetFetchResponseGroup], source: ReadFrom) -> bool {
+    for listed in groups.iter_mut().flat_map(|group| &mut group.topics) {
+        let topic = topics.by_name(&listed.name).or_else(|| topics.by_id(&listed.topic_id));
+        let Some(topic) = topic.filter(|topic| !topic.is_internal()) else { continue };
+        for one in &mut listed.partitions {
+            match topic.partition(one.partition_index).map(|log| log.visible_position(one.committed_offset, source)) {
+                Some(Ok(offset)) => one.committed_offset = offset,
+                Some(Err(LogError::NotCached)) => return false,
+                // The consumer's fetch reports a log that cannot be read.
+                Some(Err(_)) | None => {}
+            }
+        }
+    }
+    true
 }
 
 /// The form of versions before 8, as one of the later lists.

@@ -167,12 +167,8 @@ impl Responder {
             self.answered = slot.fill(response, version);
             return;
         }
-        let part = |chunk| match chunk {
-            Chunk::Bytes(bytes) => Some(Part::Bytes(bytes)),
-            Chunk::External { id, .. } => slices.get(id as usize).cloned().map(Part::File),
-        };
         let chunks = frame::encode_response(response, version, self.correlation_id);
-        self.finish(M::API, chunks.map(|chunks| chunks.into_iter().filter_map(part).collect()));
+        self.finish(M::API, chunks.map(|chunks| parts_of(chunks, slices)));
     }
 
     fn finish(mut self, api: &str, parts: Result<VecDeque<Part>, EncodeError>) {
@@ -254,4 +250,25 @@ impl Drop for Responder {
             self.destination.close();
         }
     }
+}
+
+/// Resolves each external chunk to the slices from its id on that make up its length.
+fn parts_of(chunks: impl IntoIterator<Item = Chunk>, slices: &[LogSlice]) -> VecDeque<Part> {
+    let mut parts = VecDeque::new();
+    for chunk in chunks {
+        match chunk {
+            Chunk::Bytes(bytes) => parts.push_back(Part::Bytes(bytes)),
+            Chunk::External { id, length } => {
+                let mut missing = length as usize;
+                for slice in slices.iter().skip(id as usize) {
+                    parts.push_back(Part::File(slice.clone()));
+                    missing = missing.saturating_sub(slice.length);
+                    if missing == 0 {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+    parts
 }

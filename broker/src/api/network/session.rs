@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::listener::Listener;
 use crate::security::Principal;
@@ -30,4 +30,6 @@ pub(crate) struct Session {
     pub(crate) peer: SocketAddr,
     /// Who it is.
     pub(crate) principal: Principal,
+    /// Whether the client is exempt from the committed view. Its ApiVersions request decides that.
+    pub(crate) reads_whole_log: Arc<AtomicBool>,
 }

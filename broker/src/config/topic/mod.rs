@@ -130,6 +130,10 @@ impl TopicConfig {
         self.values.retains_from_append
     }
 
+    pub(crate) fn has_committed_view(&self) -> bool {
+        self.values.has_committed_view
+    }
+
     /// The volume that the topic's logs are on.
     pub(crate) fn volume(&self) -> crate::config::Volume {
         self.values.volume

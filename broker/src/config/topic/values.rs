@@ -42,6 +42,8 @@ pub(crate) struct TopicValues {
     pub(crate) retention_ms: i64,
     /// `log.retention.basis=append`, which a topic cannot override.
     pub(crate) retains_from_append: bool,
+    /// The broker's `transaction.visibility` is `committed`.
+    pub(crate) has_committed_view: bool,
     pub(crate) segment_bytes: u64,
     pub(super) segment_index_bytes: u32,
     /// Milliseconds; the broker says it in milliseconds or hours.
@@ -79,6 +81,7 @@ impl Default for TopicValues {
             retention_bytes: 0,
             retention_ms: 0,
             retains_from_append: false,
+            has_committed_view: false,
             segment_bytes: 0,
             segment_index_bytes: 0,
             segment_jitter_ms: 0,

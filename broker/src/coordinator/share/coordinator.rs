@@ -1,7 +1,6 @@
 //! The share coordinator: the shards of `__share_group_state`, and the fetches that wait for their share partitions.
 
 pub(crate) mod dead_letters;
-pub(crate) mod scan;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -28,9 +27,9 @@ use crate::coordinator::groups::shard::activity::Reading;
 use crate::coordinator::runtime::moment::Moment;
 use crate::coordinator::runtime::{Action, CoordinatorMemory, Hosted, Shards, WaiterId};
 use crate::metadata::catalogue::{GroupConfigs, Topic, Topics};
+use crate::partition::scan::Scan;
 use crate::partition::{HighWatermarkWatcher, Partition};
 pub(crate) use crate::storage::names::SHARE_STATE_TOPIC;
-use scan::Scan;
 
 /// See [`ShareLimits::checkpoint_bytes`].
 const CHECKPOINT_BYTES: usize = 1 << 20;

@@ -12,18 +12,10 @@ use super::record::{Snapshot, StateBatch, Update, Value};
 use super::window::{Owner, Run, State, Window};
 use crate::config::group::ShareConfig;
 use crate::coordinator::runtime::moment::MonotonicMs;
+pub(crate) use crate::partition::scan::Batch;
 
 /// The start offset of a share partition that has not been fetched yet.
 pub(crate) const NO_OFFSET: i64 = -1;
-
-/// A record batch of the topic, by its offsets `first..=last`.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Batch {
-    pub(crate) first: i64,
-    pub(crate) last: i64,
-    /// False for a control batch, an empty batch, and an aborted one that the group must not see.
-    pub(crate) is_deliverable: bool,
-}
 
 /// What a fetch still wants.
 #[derive(Clone, Copy, Debug)]

@@ -31,7 +31,7 @@ fn delete_records(partition: &Arc<Partition>, offset: i64) -> Result<i64, LogErr
     start
 }
 
-fn wait_until_durable(partition: &Arc<Partition>, offset: i64) {
+pub(super) fn wait_until_durable(partition: &Arc<Partition>, offset: i64) {
     let (tell, told) = mpsc::channel();
     partition.when_durable(offset, Box::new(move |result| tell.send(result.is_ok()).expect("sends")));
     assert!(told.recv_timeout(LONG).expect("is told"), "it is durable");

@@ -11,8 +11,8 @@ use pillion_wire::ErrorCode;
 
 use crate::coordinator::groups::description::GroupType;
 use crate::coordinator::groups::shard::activity::{Reading, activity_time_ms};
-use crate::coordinator::share::coordinator::scan::has_records;
 use crate::metadata::catalogue::TopicsSnapshot;
+use crate::partition::scan::has_records;
 use crate::partition::{Isolation, Partition};
 use crate::state::BrokerState;
 use crate::storage::losses::{self, LossKind, Subject};

@@ -207,7 +207,8 @@ impl Term {
                 hub.set_phase(LeaderPhase::Serving);
                 if matches!(leading.gate, Gate::Closed) {
                     let state = Arc::clone(state);
-                    leading.gate = Gate::Opening(self.serving.tasks.spawn_blocking(move || state.begin_leading()));
+                    let open = move || state.begin_leading().inspect(|()| state.create_declared_topics());
+                    leading.gate = Gate::Opening(self.serving.tasks.spawn_blocking(open));
                 }
             }
             Action::Drain => {
@@ -254,6 +255,8 @@ impl Term {
                 Ok(Ok(())) => {
                     leading.gate = Gate::Open;
                     self.serving.start_coordinators();
+                    let state = Arc::clone(&self.serving.state);
+                    self.serving.tasks.spawn_blocking(move || state.grow_declared_topics());
                     self.serving.start_maintenance();
                     self.announce();
                     return None;

@@ -3,9 +3,12 @@
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::BrokerObserver;
 use crate::coordinator::share::window::State;
+use crate::partition::Partition;
+use crate::storage::log::ReadFrom;
 
 /// A consumer group's position in a partition.
 #[derive(Debug)]
@@ -33,13 +36,22 @@ pub struct InFlight {
     pub attempts: i16,
 }
 
-/// The log start offset and the high watermark of each partition of a topic, by index.
+/// The log start offset of each partition of a topic and the end that clients are shown, by index. It may block.
 #[must_use]
 pub fn log_ranges(observer: &BrokerObserver, topic: &str) -> Vec<Range<i64>> {
     let state = observer.observed.state.upgrade().filter(|_| observer.visibility.shows_topic(topic));
     let topic = state.and_then(|state| state.topics.by_name(topic));
-    let offsets = topic.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.offsets());
-    offsets.map(|offsets| offsets.log_start_offset..offsets.high_watermark).collect()
+    let range = |partition: &Arc<Partition>| {
+        let offsets = partition.offsets();
+        offsets.log_start_offset..as_shown(partition, offsets.high_watermark)
+    };
+    topic.iter().flat_map(|topic| &topic.partitions).map(range).collect()
+}
+
+/// The client ids that were recently given aborted records, each with the topic, whatever the observer's user may describe.
+#[must_use]
+pub fn aborted_reads(observer: &BrokerObserver, now: Instant) -> Vec<(String, Arc<str>)> {
+    observer.observed.state.upgrade().map(|state| state.metrics.aborted_reads.list(now)).unwrap_or_default()
 }
 
 /// A consumer group's positions in its first `topics_max` topics by name.
@@ -51,8 +63,10 @@ pub fn positions(observer: &BrokerObserver, group: &str, topics_max: usize) -> V
     let committed = shard.and_then(|shard| shard.ask(|core, _| core.committed_by_topic(group, topics_max)).ok());
     let of_topic = |(name, offsets): (Arc<str>, Vec<(i32, i64)>)| {
         let topic = state.topics.by_name(&name).filter(|_| observer.visibility.shows_topic(&name))?;
-        let position =
-            |(partition, offset)| Some(Position { partition, offset, lag: topic.partition(partition)?.lag(offset) });
+        let position = |(partition, offset)| {
+            let log = topic.partition(partition)?;
+            Some(Position { partition, offset: as_shown(log, offset), lag: log.lag(offset) })
+        };
         Some((name, offsets.into_iter().filter_map(position).collect()))
     };
     committed.into_iter().flatten().filter_map(of_topic).collect()
@@ -87,4 +101,9 @@ pub fn in_flight(observer: &BrokerObserver, group: &str, limit: usize) -> (Vec<I
         ranges.truncate(limit);
     }
     (ranges, total)
+}
+
+/// Lowers an offset to the end of the committed view, if the partition has one.
+fn as_shown(partition: &Partition, offset: i64) -> i64 {
+    if partition.has_view() { partition.visible_position(offset, ReadFrom::Disk).unwrap_or(offset) } else { offset }
 }

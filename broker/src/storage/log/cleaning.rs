@@ -233,15 +233,7 @@ impl Round {
             }
         }
         segment.aborted = write_aborted(&files, base, &aborted).map_err(failed)?;
-        for kind in FileKind::ALL {
-            match files.open_existing(base, kind) {
-                Ok(file) => file.sync().map_err(failed)?,
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(failed(error)),
-            }
-        }
-        files.disk().sync_directory(files.directory()).map_err(failed)?;
-        files.forget(base);
+        sync_cleaned(&files, base).map_err(failed)?;
         segment.mark_sealed();
         Ok(CleanedGroup { segment, files, replaced: group.iter().map(|segment| segment.base_offset).collect() })
     }
@@ -284,7 +276,7 @@ fn compaction_config(config: &LogConfig) -> CompactionConfig {
 }
 
 /// Writes a cleaned segment's transaction index; answers its entries.
-fn write_aborted(files: &LogFiles, base: i64, aborted: &[AbortedTransaction]) -> io::Result<u32> {
+pub(super) fn write_aborted(files: &LogFiles, base: i64, aborted: &[AbortedTransaction]) -> io::Result<u32> {
     if aborted.is_empty() {
         return Ok(0);
     }
@@ -295,7 +287,21 @@ fn write_aborted(files: &LogFiles, base: i64, aborted: &[AbortedTransaction]) ->
 }
 
 /// Closes and removes what there is of a cleaned segment that was not finished.
-fn remove_cleaned(files: &LogFiles, base: i64) -> io::Result<()> {
+pub(super) fn remove_cleaned(files: &LogFiles, base: i64) -> io::Result<()> {
     files.forget(base);
     FileKind::ALL.into_iter().try_for_each(|kind| files.disk().remove(&files.path(base, kind)))
+}
+
+/// Syncs a cleaned segment's files and their names, and closes them.
+pub(super) fn sync_cleaned(files: &LogFiles, base: i64) -> io::Result<()> {
+    for kind in FileKind::ALL {
+        match files.open_existing(base, kind) {
+            Ok(file) => file.sync()?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    files.disk().sync_directory(files.directory())?;
+    files.forget(base);
+    Ok(())
 }

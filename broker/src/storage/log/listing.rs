@@ -41,8 +41,9 @@ impl Log {
 
     /// The time from which `retention.ms` deletes the oldest records of `range`.
     pub(crate) fn expiry_of(&self, range: LogRange) -> Option<i64> {
-        let expires = self.config.delete && self.config.retention_ms >= 0 && range.start < range.end.offset;
-        let mut segments = self.segments.iter().skip(self.segments.index_of(range.start));
+        let start = range.start.max(self.expired_end);
+        let expires = self.config.delete && self.config.retention_ms >= 0 && start < range.end.offset;
+        let mut segments = self.segments.iter().skip(self.segments.index_of(start));
         let oldest = segments.find(|segment| segment.max_timestamp >= 0).filter(|_| expires)?;
         Some(self.segments.retention_start_ms(oldest, &self.config)?.saturating_add(self.config.retention_ms))
     }

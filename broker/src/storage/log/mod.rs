@@ -35,6 +35,7 @@ mod swapping;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod trimming;
 mod truncation;
 mod verifying;
 
@@ -58,6 +59,7 @@ pub(crate) use segments::read::{LogSlice, LogView, ReadFrom, Viewed};
 pub(crate) use segments::timestamps::TimestampedOffset;
 pub(crate) use swapping::CleanedGroup;
 pub(crate) use tail::LogTail;
+pub(crate) use trimming::TRIMMED_BYTES_MAX;
 pub(crate) use verifying::{Cursor, OpenSegment, Verified};
 
 use uuid::Uuid;
@@ -108,6 +110,8 @@ pub(crate) struct Log {
     compaction: CompactionProgress,
     cleaned: CleanedOffset,
     record_end: RecordEnd,
+    /// See [`Log::note_expired`].
+    expired_end: i64,
     /// The topic's id, written into the partition's directory when that is made.
     topic_id: Uuid,
     /// An append does not roll a segment smaller than this, whatever the settings say.
@@ -134,6 +138,7 @@ impl Log {
             compaction: CompactionProgress::default(),
             cleaned: CleanedOffset::default(),
             record_end: RecordEnd::default(),
+            expired_end: 0,
             files,
             topic_id,
             roll_bytes_min: 0,
@@ -226,6 +231,15 @@ impl Log {
     /// The offset after the last record that is neither a transaction marker nor aborted.
     pub(crate) fn records_end(&self) -> i64 {
         self.record_end.offset()
+    }
+
+    /// The offset after the last committed or non-transactional record, and at least the log's start. It includes unsynced
+    /// batches, and is `None` if only a read can determine it.
+    pub(crate) fn committed_end(&self) -> Option<i64> {
+        let end = self.record_end.committed()?;
+        // Compaction may have removed a record that is not in the active segment.
+        let is_exact = end <= self.log_start_offset() || end > self.end().segment;
+        is_exact.then_some(end.max(self.log_start_offset()))
     }
 
     /// The offset the next record gets.

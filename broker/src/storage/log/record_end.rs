@@ -23,6 +23,8 @@ const MARKER_BYTES_MAX: usize = 1 << 10;
 pub(super) struct RecordEnd {
     /// The offset after the last committed or non-transactional record; 0 if there is none.
     committed: i64,
+    /// Up to this offset, `committed` is only an upper bound, because the batches were not read or are compacted.
+    uncertain_end: i64,
     /// The offset after each open transaction's last record, by producer id.
     open: BTreeMap<i64, i64>,
 }
@@ -37,6 +39,7 @@ impl RecordEnd {
             let unread_end = found.scan_tail(files, segments, bytes).unwrap_or(segments.next_offset());
             let is_exact = found.committed > 0 || unread_end == 0;
             found.committed = found.committed.max(unread_end);
+            found.uncertain_end = found.uncertain_end.max(unread_end);
             if is_exact {
                 break;
             }
@@ -48,8 +51,16 @@ impl RecordEnd {
         self.open.values().fold(self.committed, |end, open| end.max(*open))
     }
 
+    /// The end without the open transactions, if it is exact.
+    pub(super) fn committed(&self) -> Option<i64> {
+        (self.committed == 0 || self.committed > self.uncertain_end).then_some(self.committed)
+    }
+
     /// Takes a batch of records into account.
     pub(super) fn note(&mut self, header: &BatchHeader) {
+        if header.record_count <= header.last_offset_delta {
+            self.uncertain_end = header.next_offset();
+        }
         if header.is_transactional() {
             self.open.insert(header.producer_id, header.next_offset());
         } else {

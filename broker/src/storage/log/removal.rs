@@ -46,6 +46,11 @@ impl DeletedSegments {
         self.durable_removals < self.removals
     }
 
+    /// Counts a segment that was replaced by its trimmed copy.
+    pub(super) fn count_removal(&mut self) {
+        self.removals += 1;
+    }
+
     /// Renames a segment's files, which may be removed at `due_ms`.
     fn rename(&mut self, files: &LogFiles, base: i64, due_ms: i64) -> io::Result<()> {
         let paths = FileKind::ALL.map(|kind| files.path(base, kind));

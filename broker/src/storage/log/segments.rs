@@ -21,11 +21,13 @@ pub(crate) struct Segments {
     log_start_offset: i64,
     next_offset: i64,
     generation: u64,
+    /// No abort marker is at or after this offset, so a read from there on needs no transaction index.
+    aborts_end: i64,
 }
 
 impl Segments {
     pub(super) fn new(files: LogFiles, segments: Vec<Segment>, log_start_offset: i64, next_offset: i64) -> Self {
-        Self { files, segments, log_start_offset, next_offset, generation: 0 }
+        Self { files, segments, log_start_offset, next_offset, generation: 0, aborts_end: next_offset }
     }
 
     pub(super) fn log_start_offset(&self) -> i64 {
@@ -36,7 +38,7 @@ impl Segments {
         self.next_offset
     }
 
-    pub(super) fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 

@@ -33,7 +33,7 @@ fn open_with(disk: &SimulatedDisk, clean: bool, recovery_point: i64, config: Log
 /// The first record of at least `timestamp` below `end_offset`.
 fn first_at_or_after(log: &Log, timestamp: i64, end_offset: i64) -> Option<TimestampedOffset> {
     log.segments()
-        .view_timestamp(timestamp)
+        .view_timestamp(timestamp, 0)
         .first_at_or_after(timestamp, log.log_start_offset(), end_offset)
         .expect("reads")
 }

@@ -300,6 +300,10 @@ impl Set {
         files.values().any(|content| content.windows(value.len()).any(|bytes| bytes == value.as_bytes()))
     }
 
+    pub(crate) fn has_file(&self, node: i32, path: &str) -> bool {
+        self.disk(node).length_of(&Path::new(DATA).join(path)).expect("the disk works").is_some()
+    }
+
     /// The files of an idle or stopped node, as a volume snapshot has them.
     pub(crate) fn snapshot(&self, node: i32) -> BTreeMap<PathBuf, Vec<u8>> {
         files(self.disk(node), Path::new(DATA))

@@ -29,14 +29,25 @@ pub(super) struct Origin {
     pub(super) context: Context,
     /// The listener the request came in by.
     pub(super) listener: Arc<Listener>,
+    /// The client id of a consumer that may be given aborted records.
+    pub(super) uncommitted_reader: Option<String>,
 }
 
-/// Takes what is in memory; false when what comes first is not, and nothing has been taken. What is not in memory
+/// Takes what is in memory; false when what comes first is not, or the committed view needs the disk. What is not in memory
 /// further behind is left for the next answer, which will look for it first.
 pub(super) fn take_from_memory(state: &FetchState, search: &mut Search, slices: &mut Vec<LogSlice>) -> bool {
+    if search.places.iter().any(Place::lacks_end) {
+        return false;
+    }
     let mut has_records = false;
     for place in search.order() {
         let part = match &search.places[place].found {
+            Found::Visible { .. } => {
+                // Most often only the transaction index is needed, so the partition is not left for the next response.
+                let Some(bytes) = search.take_visible(state, place, ReadFrom::Memory, slices) else { return false };
+                has_records |= bytes > 0;
+                continue;
+            }
             Found::Cold => None,
             Found::Slice { slice, more } => match cold::in_memory(slice) {
                 Ok(Some(part)) => {
@@ -71,13 +82,17 @@ pub(super) fn take_from_memory(state: &FetchState, search: &mut Search, slices: 
 }
 
 /// Takes what is in memory and what the disk brings. Blocks.
-pub(super) fn take_from_disk(search: &mut Search, slices: &mut Vec<LogSlice>) {
+pub(super) fn take_from_disk(state: &FetchState, search: &mut Search, slices: &mut Vec<LogSlice>) {
     let mut budget = cold::COLD_BYTES;
     for place in search.order() {
-        if matches!(search.places[place].found, Found::Cold) && budget > 0 {
+        if matches!(search.places[place].found, Found::Cold) && (budget > 0 || search.places[place].lacks_end()) {
             search.look(place, ReadFrom::Disk);
         }
         let part = match &search.places[place].found {
+            Found::Visible { .. } => {
+                search.take_visible(state, place, ReadFrom::Disk, slices);
+                continue;
+            }
             Found::Slice { slice, .. } if budget > 0 => Some(cold::from_disk(slice, &mut budget)),
             Found::Slice { slice, .. } => cold::in_memory(slice).transpose(),
             _ => continue,
@@ -165,7 +180,7 @@ fn data(place: Place, isolation: Isolation) -> PartitionData {
         Found::Records(records) => data.records = Some(records),
         Found::Refused(code) => data.error_code = code.code(),
         Found::Diverging(diverging) => data.diverging_epoch = diverging,
-        Found::Nothing | Found::Cold | Found::Slice { .. } => {}
+        Found::Nothing | Found::Cold | Found::Slice { .. } | Found::Visible { .. } => {}
     }
     match aborted {
         Ok(aborted) => data.aborted_transactions = aborted.map(|aborted| aborted.iter().map(in_answer).collect()),

@@ -33,6 +33,8 @@ pub(crate) struct FetchState {
     pub(crate) cold_reads: Arc<Semaphore>,
     /// Read-aheads that may go on at the same time.
     pub(super) read_aheads: Arc<Semaphore>,
+    /// The checks for aborted records that may be queued.
+    pub(super) abort_checks: Arc<Semaphore>,
     unparked: WarningRate,
 }
 
@@ -64,6 +66,7 @@ impl FetchState {
             sessions: Mutex::new(SessionCache::new(limits)),
             cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)),
             read_aheads: Arc::new(Semaphore::new(READ_AHEADS_MAX)),
+            abort_checks: Arc::new(Semaphore::new(super::aborted_reads::CHECKS_MAX)),
             unparked: WarningRate::default(),
         }
     }

@@ -4,8 +4,10 @@
 //! asks for is searched for in memory (`search.rs`); too little is waited for (`pending.rs`), what is not in memory is
 //! brought there by a blocking thread (`cold.rs`). Small answers are read and sent in one call, larger ones by
 //! sendfile. From version 16 on, a client that asks a follower or has an older epoch is told the leader (KIP-951).
+//! In the committed view, a search only finds where the partitions end, and `visible.rs` reads their records.
 //! Left out: what only replicas ask for.
 
+mod aborted_reads;
 mod answer;
 pub(super) mod cold;
 mod context;
@@ -13,6 +15,7 @@ mod pending;
 mod search;
 mod session;
 mod sessions;
+mod visible;
 mod wanted;
 
 use std::sync::Arc;
@@ -32,7 +35,7 @@ use crate::security::{Operation, Resource};
 use answer::Origin;
 use context::Asked;
 use pending::{PendingFetch, Waiting};
-use search::{Permission, Search};
+use search::{Permission, Search, View};
 
 /// The memory of a fetch that has not been answered, and of each of its partitions.
 const FETCH_BYTES: usize = 768;
@@ -68,17 +71,31 @@ pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
     } else {
         Permission::Consumer(call.access())
     };
-    let search = Search::new((&call.broker, &permission), (wanted, first), bytes_max, isolation);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    // Nobody waits for what cannot be sent, nor for time that there is none of.
+    let mut bytes_min = if wait.is_zero() { 0 } else { bytes(request.min_bytes).min(bytes_max) };
+    let is_consumer = matches!(permission, Permission::Consumer(_)) && !call.reads_whole_log();
+    if is_consumer
+        && call.has_view()
+        && let Some(backlog) = &accounts.backlog
+    {
+        bytes_min = bytes_min.min(backlog.copy_allowance().max(1));
+    }
+    let view = (is_consumer && call.has_view()).then_some(View { bytes_min });
+    let uncommitted_reader = (is_consumer && view.is_none() && isolation == Isolation::ReadUncommitted).then(|| {
+        let client_id = call.header.client_id.as_deref().unwrap_or_default();
+        client_id.chars().take(aborted_reads::CLIENT_ID_CHARS_MAX).collect()
+    });
+    let search = Search::new((&call.broker, &permission), (wanted, first), bytes_max, isolation, view);
     let fetch = Arc::new(PendingFetch {
-        // Nobody waits for what cannot be sent, nor for time that there is none of.
-        bytes_min: if wait.is_zero() { 0 } else { bytes(request.min_bytes).min(bytes_max) },
+        bytes_min,
         deadline: Instant::now() + wait,
         origin: Arc::new(Origin {
             broker: call.broker,
             resources: call.resources,
             context,
             listener: call.session.listener,
+            uncommitted_reader,
         }),
         runtime: Handle::current(),
         is_done: Arc::default(),

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::aborted_reads;
 use super::answer::{self, Origin};
 use super::search::Search;
 use crate::api::dispatch::Parked;
@@ -90,6 +91,7 @@ impl PendingFetch {
         if answer::take_from_memory(&self.origin.resources.fetches, &mut search, &mut slices)
             && !search.looks_for_aborted()
         {
+            aborted_reads::check(&self.origin, &search, &self.runtime);
             answer::send(responder, &self.origin, search, &slices);
             return;
         }
@@ -101,7 +103,8 @@ impl PendingFetch {
                 return;
             }
             runtime.spawn_blocking(move || {
-                answer::take_from_disk(&mut search, &mut slices);
+                answer::take_from_disk(&origin.resources.fetches, &mut search, &mut slices);
+                aborted_reads::check(&origin, &search, &Handle::current());
                 answer::send(responder, &origin, search, &slices);
                 drop(permit);
             });

@@ -9,7 +9,10 @@ use std::sync::Arc;
 use pillion_wire::messages::fetch::EpochEndOffset;
 use pillion_wire::{ErrorCode, Records};
 
+use super::cold::COLD_BYTES;
+use super::context::FetchState;
 use super::session::{Marks, Report};
+use super::visible::{self, Room};
 use super::wanted::{Wanted, WantedTopic};
 use crate::api::handlers::leader_epoch::check_leader_epoch;
 use crate::api::replica_set::check_leader;
@@ -25,6 +28,8 @@ pub(super) enum Found {
     Nothing,
     /// Batches; `more` when it was a limit that ended them, or their segment's end.
     Slice { slice: LogSlice, more: bool },
+    /// Records in the committed view, which are not read yet. `bytes` is an estimate for `min_bytes`.
+    Visible { bytes: usize },
     /// Batches, as they will be sent.
     Records(Records),
     /// Something that is not in memory.
@@ -42,6 +47,8 @@ pub(super) struct Place {
     held: Result<Arc<Partition>, ErrorCode>,
     /// Where it stood when it was looked at.
     pub(super) marks: Marks,
+    /// Whether the client is shown the committed view of it.
+    has_view: bool,
     pub(super) found: Found,
     /// Whether the answer speaks of it.
     pub(super) is_told: bool,
@@ -54,12 +61,19 @@ pub(super) struct Search {
     /// The place looked at first.
     first: usize,
     pub(super) isolation: Isolation,
+    view: Option<View>,
+    /// Whether records have been taken for the response.
+    has_records: bool,
     /// The epoch the broker leads in.
     leader_epoch: i32,
     /// Bytes wanted at most; the first batch of an answer is whole nevertheless.
     bytes_max: usize,
     /// Bytes found.
     bytes: usize,
+    /// The bytes of [`Found::Visible`], which take no room until they are read.
+    estimated_bytes: usize,
+    /// The number of those places.
+    visible: usize,
     /// Places with something the client should hear of at once.
     urgent: usize,
     /// Places with something that is not in memory.
@@ -68,6 +82,13 @@ pub(super) struct Search {
     is_full: bool,
     /// Bytes of records that may still be copied into the response; the rest is sent from the files.
     pub(super) copy_bytes_left: usize,
+}
+
+/// A fetch in the committed view.
+#[derive(Clone, Copy)]
+pub(super) struct View {
+    /// The bytes that it waits for.
+    pub(super) bytes_min: usize,
 }
 
 /// The topics that a fetch may read. Each request of a session is authorized again.
@@ -103,6 +124,7 @@ impl Search {
         (wanted, first): (Vec<Wanted>, usize),
         bytes_max: usize,
         isolation: Isolation,
+        view: Option<View>,
     ) -> Self {
         let topics = broker.topics.snapshot();
         let leads = check_leader(broker);
@@ -117,13 +139,28 @@ impl Search {
             let held = held
                 .and_then(|topic| topic.partition(wanted.partition).cloned().ok_or(ErrorCode::UnknownTopicOrPartition));
             let held = held.and_then(|partition| leads.map(|()| partition));
-            Place { wanted, held, marks: UNKNOWN_MARKS, found: Found::Nothing, is_told: false }
+            let has_view = view.is_some() && held.as_ref().is_ok_and(|partition| !partition.is_internal());
+            Place { wanted, held, has_view, marks: UNKNOWN_MARKS, found: Found::Nothing, is_told: false }
         };
         let places: Vec<_> = wanted.into_iter().map(place).collect();
         let leader_epoch = broker.leader_epoch();
         let (bytes, urgent, cold, is_full, copy_bytes_left) = (0, 0, 0, false, usize::MAX);
-        let mut search =
-            Self { places, first, isolation, leader_epoch, bytes_max, bytes, urgent, cold, is_full, copy_bytes_left };
+        let mut search = Self {
+            places,
+            first,
+            isolation,
+            view,
+            has_records: false,
+            estimated_bytes: 0,
+            visible: 0,
+            leader_epoch,
+            bytes_max,
+            bytes,
+            urgent,
+            cold,
+            is_full,
+            copy_bytes_left,
+        };
         search.order().for_each(|place| search.look(place, ReadFrom::Memory));
         search
     }
@@ -136,7 +173,7 @@ impl Search {
     /// Whether it may be answered before its deadline.
     pub(super) fn is_enough(&self, bytes_min: usize) -> bool {
         let must = self.urgent > 0 || self.cold > 0 || self.is_full || self.places.is_empty();
-        must || self.bytes >= bytes_min
+        must || self.bytes + self.estimated_bytes >= bytes_min
     }
 
     /// Looks at a partition, once more perhaps.
@@ -160,6 +197,10 @@ impl Search {
                 self.is_full = true;
                 Found::Slice { slice, more: true }
             }
+            (found @ Found::Visible { .. }, Ok(held)) => {
+                self.is_full |= ends_with_segment(held);
+                found
+            }
             (found, _) => found,
         };
         self.is_full |= has_more && matches!(found, Found::Nothing);
@@ -171,7 +212,11 @@ impl Search {
     pub(super) fn refresh(&mut self) {
         for place in self.order() {
             let Ok(held) = &self.places[place].held else { continue };
-            if Marks::from(held.offsets()) != self.places[place].marks || held.is_deleted() {
+            let marks = match self.places[place].has_view {
+                true => visible_marks(held, &self.places[place].wanted, ReadFrom::Memory).ok(),
+                false => Some(Marks::from(held.offsets())),
+            };
+            if marks != Some(self.places[place].marks) || held.is_deleted() {
                 self.look(place, ReadFrom::Memory);
             }
         }
@@ -185,10 +230,15 @@ impl Search {
 
     /// Replaces what was found at a place.
     pub(super) fn put(&mut self, place: usize, found: Found) {
+        self.has_records |= matches!(found, Found::Records(_));
         let before = std::mem::replace(&mut self.places[place].found, found);
         for (found, sign) in [(&before, -1), (&self.places[place].found, 1)] {
             match found {
                 Found::Slice { slice, .. } => self.bytes = self.bytes.wrapping_add_signed(sign * slice.length as isize),
+                Found::Visible { bytes } => {
+                    self.estimated_bytes = self.estimated_bytes.wrapping_add_signed(sign * *bytes as isize);
+                    self.visible = self.visible.wrapping_add_signed(sign);
+                }
                 Found::Cold => self.cold = self.cold.wrapping_add_signed(sign),
                 Found::Refused(_) | Found::Diverging(_) => self.urgent = self.urgent.wrapping_add_signed(sign),
                 Found::Records(records) => {
@@ -199,6 +249,40 @@ impl Search {
         }
     }
 
+    /// Reads the records of a [`Found::Visible`], and returns their bytes; `None` if that needs the disk. The partitions
+    /// share the limits on copying and on disk reads equally, so that a backlog in one does not hold up the others.
+    pub(super) fn take_visible(
+        &mut self,
+        state: &FetchState,
+        place: usize,
+        from: ReadFrom,
+        slices: &mut Vec<LogSlice>,
+    ) -> Option<usize> {
+        let Place { wanted, held: Ok(held), marks, .. } = &self.places[place] else { return Some(0) };
+        self.copy_bytes_left = self.copy_bytes_left.min(visible::BYTES_MAX);
+        let room = Room {
+            bytes: self.bytes_max.saturating_sub(self.bytes),
+            copy_bytes: self.copy_bytes_left / self.visible.max(1),
+            is_empty: !self.has_records,
+        };
+        let offsets = wanted.fetch_offset..marks.last_stable_offset;
+        let mut limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
+        if from == ReadFrom::Disk {
+            limit = limit.min(COLD_BYTES / self.visible.max(1));
+        }
+        let found = match visible::read((state, held), offsets, limit, &room, from, slices) {
+            Ok(records) => records.map_or(Found::Nothing, Found::Records),
+            Err(LogError::NotCached) => return None,
+            Err(error) => refusal(held, &error),
+        };
+        if let Found::Records(Records::Bytes(copied)) = &found {
+            self.copy_bytes_left = self.copy_bytes_left.saturating_sub(copied.len());
+        }
+        let before = self.bytes;
+        self.put(place, found);
+        Some(self.bytes - before)
+    }
+
     /// The partitions asked for that are there, by their places.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (usize, &Arc<Partition>)> {
         self.places.iter().enumerate().filter_map(|(place, asked)| Some((place, asked.held.as_ref().ok()?)))
@@ -207,7 +291,7 @@ impl Search {
     /// Whether transaction indexes must be read for what was taken, which may wait for the disk.
     pub(super) fn looks_for_aborted(&self) -> bool {
         let looks = |place: &Place| match (&place.found, &place.held) {
-            (Found::Records(_), Ok(held)) => held.tells_of_aborted(place.wanted.fetch_offset),
+            (Found::Records(_), Ok(held)) => !place.has_view && held.tells_of_aborted(place.wanted.fetch_offset),
             _ => false,
         };
         self.isolation == Isolation::ReadCommitted && self.places.iter().any(looks)
@@ -233,6 +317,13 @@ impl Search {
         if held.is_offline() {
             return refused(ErrorCode::KafkaStorageError);
         }
+        if let Some(view) = self.view.filter(|_| !held.is_internal()) {
+            return match view.look_at(held, wanted, from) {
+                Ok(found) => found,
+                Err(LogError::NotCached) => (UNKNOWN_MARKS, Found::Cold),
+                Err(error) => (UNKNOWN_MARKS, refusal(held, &error)),
+            };
+        }
         // Before the read: a high watermark that moves in between must be seen to have moved.
         let offsets = held.offsets();
         let marks = Marks::from(offsets);
@@ -252,21 +343,41 @@ impl Search {
             }
             Ok(None) => (marks, Found::Nothing),
             Err(LogError::NotCached) => (marks, Found::Cold),
-            Err(error) => {
-                if !matches!(error, LogError::OffsetOutOfRange { .. } | LogError::Deleted) {
-                    tracing::error!(topic = %held.topic(), partition = held.index(), %error, "cannot read a log");
-                }
-                refused(ErrorCode::from(&error))
-            }
+            Err(error) => (UNKNOWN_MARKS, refusal(held, &error)),
         }
     }
 }
 
+impl View {
+    fn look_at(self, held: &Partition, wanted: &Wanted, from: ReadFrom) -> Result<(Marks, Found), LogError> {
+        let marks = visible_marks(held, wanted, from)?;
+        if let Some(diverging) = diverging_epoch(held, wanted) {
+            return Ok((marks, Found::Diverging(diverging)));
+        }
+        held.check_range(wanted.fetch_offset)?;
+        if wanted.fetch_offset >= marks.last_stable_offset {
+            return Ok((marks, Found::Nothing));
+        }
+        let mut bytes = 1;
+        if self.bytes_min > 1 {
+            let limit = usize::try_from(wanted.bytes_max).unwrap_or(0).min(self.bytes_min);
+            let slice = held.read(wanted.fetch_offset, limit, from, Isolation::ReadCommitted)?;
+            bytes = slice.map_or(bytes, |slice| slice.length);
+        }
+        Ok((marks, Found::Visible { bytes }))
+    }
+}
+
 impl Place {
+    /// Whether its end in the committed view must be found on the disk before a response can be sent.
+    pub(super) fn lacks_end(&self) -> bool {
+        self.has_view && matches!(self.found, Found::Cold)
+    }
+
     /// The offsets for the response. `marks` precede the read, so the records may reach beyond them.
     pub(super) fn reported_marks(&self) -> Marks {
         match (&self.found, &self.held) {
-            (Found::Records(_), Ok(held)) => {
+            (Found::Records(_), Ok(held)) if !self.has_view => {
                 Marks { log_start_offset: self.marks.log_start_offset, ..held.offsets().into() }
             }
             _ => self.marks,
@@ -278,7 +389,7 @@ impl Place {
     pub(super) fn aborted(&self, isolation: Isolation) -> Result<Option<Vec<AbortedTransaction>>, LogError> {
         match (&self.found, &self.held, isolation) {
             (Found::Refused(_), ..) | (.., Isolation::ReadUncommitted) => Ok(None),
-            (Found::Records(records), Ok(held), Isolation::ReadCommitted) => {
+            (Found::Records(records), Ok(held), Isolation::ReadCommitted) if !self.has_view => {
                 // Not by the marks, which were taken before the read: a transaction may have been aborted in between.
                 let (from, end) = (self.wanted.fetch_offset, held.offsets().last_stable_offset);
                 held.aborted_transactions(from, records.length(), end).map(Some)
@@ -322,6 +433,24 @@ impl From<PartitionOffsets> for Marks {
         let PartitionOffsets { high_watermark, last_stable_offset, log_start_offset, .. } = offsets;
         Self { high_watermark, last_stable_offset, log_start_offset }
     }
+}
+
+/// The offsets of the committed view. A consumer whose valid position is after the end is given that position as the end,
+/// because librdkafka and kafka-go recognize the end only if the two are equal.
+fn visible_marks(held: &Partition, wanted: &Wanted, from: ReadFrom) -> Result<Marks, LogError> {
+    let offsets = held.offsets();
+    let mut end = held.visible_end(from)?;
+    if wanted.fetch_offset <= offsets.log_end_offset {
+        end = end.max(wanted.fetch_offset);
+    }
+    Ok(Marks { high_watermark: end, last_stable_offset: end, log_start_offset: offsets.log_start_offset })
+}
+
+fn refusal(held: &Partition, error: &LogError) -> Found {
+    if !matches!(error, LogError::OffsetOutOfRange { .. } | LogError::Deleted) {
+        tracing::error!(topic = %held.topic(), partition = held.index(), %error, "cannot read a log");
+    }
+    Found::Refused(ErrorCode::from(error))
 }
 
 /// The topic asked for. One that a session knew and that is gone is missed under its name, as Kafka does.

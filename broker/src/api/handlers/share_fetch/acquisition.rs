@@ -15,10 +15,10 @@ use crate::api::handlers::share_acknowledge::coded;
 use crate::api::handlers::share_sessions::PartitionId;
 use crate::api::handlers::share_start_offsets;
 use crate::coordinator::share::Refusal;
-use crate::coordinator::share::coordinator::scan::{Scan, Wanted, readable_end};
 use crate::coordinator::share::coordinator::{Member, Position, Watch};
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::partition::Demand;
+use crate::partition::scan::{Scan, Wanted, readable_end};
 use crate::partition::{HighWatermarkWatcher, Isolation, Partition};
 use crate::state::BrokerState;
 use crate::storage::log::{LogError, LogSlice, ReadFrom};
@@ -82,7 +82,8 @@ impl Acquisition {
         places.rotate_left(first);
         let bytes = |asked: i32| usize::try_from(asked).unwrap_or(0);
         let bytes_left = bytes(request.max_bytes).min(call.broker.config.fetch_bytes_max);
-        let read_committed = call.broker.group_configs.get(&member.group).share.read_committed;
+        let read_committed = call.broker.group_configs.get(&member.group).share.read_committed
+            || call.broker.config.has_committed_view();
         let is_strict = request.share_acquire_mode == RECORD_LIMIT;
         let batch_size = if is_strict || request.batch_size <= 0 { i64::MAX } else { request.batch_size.into() };
         Self {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 
 use super::super::action::Answer;
-use super::super::event::{Commit, DeleteOffsets, Heartbeat, Join, Leave, Sync, WaiterId};
+use super::super::event::{Commit, DeleteOffsets, Heartbeat, Join, Leave, PartitionOffset, Sync, WaiterId};
 use super::super::shard::GroupShard;
 use super::HostedShard;
 
@@ -31,6 +31,11 @@ impl HostedShard {
     /// OffsetCommit and TxnOffsetCommit; as [`HostedShard::join`].
     pub(crate) fn commit(self: &Arc<Self>, group_id: &Arc<str>, commit: impl FnOnce(WaiterId) -> Commit, reply: Reply) {
         self.request(reply, |core, waiter, now, actions| core.commit(group_id, commit(waiter), now, actions));
+    }
+
+    /// See [`GroupShard::commit_missing`].
+    pub(crate) fn commit_missing(self: &Arc<Self>, group_id: &Arc<str>, offsets: Vec<PartitionOffset>, reply: Reply) {
+        self.request(reply, |core, waiter, now, actions| core.commit_missing(group_id, waiter, offsets, now, actions));
     }
 
     /// DeleteGroups, for one group; `reply` gets the answer.

@@ -43,6 +43,16 @@ impl GroupShard {
         readings
     }
 
+    /// The classic and consumer groups that have committed in a topic, or whose members subscribe to it.
+    pub(crate) fn consumers_of(&self, topic: &str) -> Vec<Arc<str>> {
+        let consumes = |id: &&Arc<str>| {
+            let is_subscribed = self.member_topics(id).is_some_and(|topics| topics.contains(topic));
+            let is_share_group = self.group(id).is_some_and(|group| group.modern(Kind::Share).is_some());
+            !is_share_group && (is_subscribed || self.offsets.has_topic(id, topic))
+        };
+        self.groups.keys().filter(consumes).cloned().collect()
+    }
+
     /// The topics that a share group has started, and actively reads.
     pub(crate) fn active_share_topics(&self, group_id: &str, now_ms: i64) -> Vec<Uuid> {
         let mut started = self.share_topic_ids(group_id);

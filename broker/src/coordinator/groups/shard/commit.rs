@@ -9,7 +9,7 @@ use pillion_wire::ErrorCode;
 
 use super::super::action::{Action, Answer, Persist, Then};
 use super::super::any_group::AnyGroup;
-use super::super::event::{Commit, PartitionOffset};
+use super::super::event::{Commit, PartitionOffset, WaiterId};
 use super::super::group::{Group, GroupState};
 use super::super::limits::{GROUPS_PER_SHARD_MAX, TEXT_BYTES_MAX};
 use super::super::modern::record::ModernRecord;
@@ -27,9 +27,42 @@ impl GroupShard {
     /// alone is written: a record has the group's whole name in it. If the memory budget has no room, the offsets that
     /// need more memory get INVALID_COMMIT_OFFSET_SIZE and the others are committed.
     pub(crate) fn commit(&mut self, group_id: &Arc<str>, commit: Commit, now: Moment, actions: &mut Vec<Action>) {
-        let accepted =
-            self.accept_commit(group_id, &commit, now).and_then(|()| self.reserve_pending(group_id, &commit));
-        let pending = match accepted {
+        let accepted = self.accept_commit(group_id, &commit, now);
+        self.store_commit(group_id, commit, accepted, now, actions);
+    }
+
+    /// Commits those of `offsets` for which the group has none, on the broker's own behalf and so whatever its members are.
+    pub(crate) fn commit_missing(
+        &mut self,
+        group_id: &Arc<str>,
+        waiter: WaiterId,
+        mut offsets: Vec<PartitionOffset>,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
+        let exists = self.group(group_id).is_some_and(|group| !group.is_dead());
+        offsets.retain(|offset| exists && self.offsets.get(group_id, &offset.topic, offset.partition).is_none());
+        let commit = Commit {
+            waiter,
+            member_id: Arc::default(),
+            group_instance_id: None,
+            generation: -1,
+            producer: None,
+            knows_group_id_not_found: false,
+            offsets,
+        };
+        self.store_commit(group_id, commit, Ok(()), now, actions);
+    }
+
+    fn store_commit(
+        &mut self,
+        group_id: &Arc<str>,
+        commit: Commit,
+        accepted: Result<(), ErrorCode>,
+        now: Moment,
+        actions: &mut Vec<Action>,
+    ) {
+        let pending = match accepted.and_then(|()| self.reserve_pending(group_id, &commit)) {
             Ok(pending) => pending,
             Err(error) => {
                 let results = vec![error; commit.offsets.len()];

@@ -98,7 +98,7 @@ impl TransactionCoordinator {
             format!(
                 "read_committed consumers will skip them. Read them with `pillion consume {topic} --partition {partition} \
                  --from {first_offset} --to {end}`, which also prints other producers' records in that range, and produce \
-                 those again that were committed"
+                 those again that were committed. Reading them needs transaction.visibility=all"
             )
         };
         tracing::warn!(

@@ -135,6 +135,12 @@ impl Log {
         batch: &[u8],
         aborted_from: i64,
     ) -> Result<(), LogError> {
+        // Retention in the committed view keeps a marker without its records. A producer that was known only by that marker
+        // would be expected to begin at sequence 0 again, so it stays unknown.
+        if self.config.has_committed_view && self.log_start_offset() > 0 && !self.producers.contains(header.producer_id)
+        {
+            return Ok(());
+        }
         let marker = match read_marker(batch) {
             Ok(Some(marker)) => marker,
             Ok(None) if header.record_count == 0 => {

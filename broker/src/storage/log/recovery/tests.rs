@@ -77,7 +77,7 @@ fn bases(log: &Log, end: LogPosition) -> Vec<i64> {
 }
 
 fn first_at_or_after(log: &Log, timestamp: i64) -> Option<TimestampedOffset> {
-    let view = log.segments().view_timestamp(timestamp);
+    let view = log.segments().view_timestamp(timestamp, 0);
     view.first_at_or_after(timestamp, log.log_start_offset(), log.next_offset()).expect("reads")
 }
 

@@ -16,6 +16,7 @@ use crate::storage::log::{LogError, LogView};
 impl Segments {
     /// Adds an entry to the transaction index of the segment that holds its marker.
     pub(crate) fn add_aborted(&mut self, entry: AbortedTransaction, dirty: &mut DirtyFiles) -> io::Result<()> {
+        self.aborts_end = self.aborts_end.max(entry.last_offset + 1);
         let index = self.index_of(entry.last_offset);
         let Some(segment) = self.segments.get_mut(index) else { return Ok(()) };
         let (base, at) = (segment.base_offset, u64::from(segment.aborted) * transaction_index::ENTRY_BYTES as u64);
@@ -46,9 +47,9 @@ impl Segments {
         Ok(())
     }
 
-    /// Whether there are aborted transactions that ended in the segment of `offset`, or behind it.
+    /// Whether an aborted transaction may have ended at or after `offset`.
     pub(crate) fn tells_of_aborted(&self, offset: i64) -> bool {
-        self.segments[self.index_of(offset)..].iter().any(|segment| segment.aborted > 0)
+        offset < self.aborts_end && self.segments[self.index_of(offset)..].iter().any(|segment| segment.aborted > 0)
     }
 
     /// The segments that tell of aborted transactions with records from `offset` on, to look in without holding the

@@ -6,10 +6,14 @@
 use std::io;
 use std::sync::Arc;
 
+use pillion_wire::records::{RecordStream, StreamLimits};
+
 use super::Segments;
-use crate::storage::disk::DiskFile;
+use crate::storage::decompression::DecompressionPool;
+use crate::storage::disk::{DiskFile, FileKind};
 use crate::storage::log::chain::UncheckedSlice;
 use crate::storage::log::files::LogFiles;
+use crate::storage::log::scan::read_whole;
 use crate::storage::log::segment::Segment;
 use crate::storage::log::{LogError, LogPosition};
 
@@ -168,6 +172,33 @@ impl LogView {
     /// As [`LogView::read`].
     pub(crate) fn position_of(&self, offset: i64) -> Result<Option<LogPosition>, LogError> {
         position_of(&self.files, &self.segments, offset, ReadFrom::Disk)
+    }
+
+    /// The offset after the last record of the batch at `base_offset`, which must be in the first segment. It is `None` if
+    /// that batch is gone or cannot be decoded within `pool`. Blocks.
+    ///
+    /// # Errors
+    /// As [`LogView::read`].
+    pub(crate) fn records_end(&self, pool: &DecompressionPool, base_offset: i64) -> Result<Option<i64>, LogError> {
+        let Some(segment) = self.segments.first() else { return Ok(None) };
+        let found = segment.find(&self.files, base_offset, ReadFrom::Disk)?;
+        let Some((position, header)) = found.filter(|(_, header)| header.base_offset == base_offset) else {
+            return Ok(None);
+        };
+        let Some(room) = pool.capacity().checked_sub(header.size()) else { return Ok(None) };
+        let Ok(_memory) = pool.reserve_in_turn(usize::MAX) else { return Ok(None) };
+        let path = self.files.path(segment.base_offset, FileKind::Log);
+        let file = segment.file(&self.files).map_err(|source| LogError::Io { path: path.clone(), source })?;
+        let batch = read_whole(&*file, &path, position, header.size())?.into();
+        let decode = || {
+            let mut records = RecordStream::new(&header, &batch, StreamLimits::with_memory(room)).ok()?;
+            let mut end = None;
+            while let Some(record) = records.next_summary().ok()? {
+                end = Some(record.offset + 1);
+            }
+            end
+        };
+        Ok(decode())
     }
 }
 

@@ -24,9 +24,9 @@ pub(crate) struct TimestampedOffset {
 
 impl Segments {
     /// The segment with the first record of at least `timestamp`, to look in without holding the log; two where all
-    /// such records of the first one may be deleted, which only those before the log's start are.
-    pub(crate) fn view_timestamp(&self, timestamp: i64) -> LogView {
-        let segments = self.segments[self.index_of(self.log_start_offset)..].iter();
+    /// such records of the first one may be before `from` or the log's start.
+    pub(crate) fn view_timestamp(&self, timestamp: i64, from: i64) -> LogView {
+        let segments = self.segments[self.index_of(from.max(self.log_start_offset))..].iter();
         let segments = segments.filter(|segment| segment.max_timestamp >= timestamp).take(2);
         LogView::of(self.files.clone(), segments.cloned().collect(), self.generation)
     }

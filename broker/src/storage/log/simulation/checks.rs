@@ -218,7 +218,7 @@ impl Simulation {
             if timestamp < 0 {
                 continue;
             }
-            let view = self.broker.log.segments().view_timestamp(timestamp);
+            let view = self.broker.log.segments().view_timestamp(timestamp, 0);
             let found = view.first_at_or_after(timestamp, start, end).expect("reads");
             // Markers have timestamps too, and count.
             let all = visible.iter().flat_map(|batch| &batch.records);

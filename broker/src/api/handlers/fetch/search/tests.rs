@@ -27,7 +27,7 @@ fn a_transaction_aborted_between_the_look_at_the_offsets_and_the_read_is_told_of
         bytes_max: 1 << 20,
     };
     let found = Found::Records(Records::Bytes(vec![0; slice.length].into()));
-    let place = Place { wanted, held: Ok(held), marks, found, is_told: true };
+    let place = Place { has_view: false, wanted, held: Ok(held), marks, found, is_told: true };
     let aborted = place.aborted(Isolation::ReadCommitted).expect("reads").expect("was asked for");
     assert_eq!(Vec::from_iter(aborted.iter().map(|one| (one.producer_id, one.first_offset))), [(7, 1)]);
 }

@@ -1,0 +1,200 @@
+//! `transaction.visibility=committed`, and the report of aborted records without it.
+
+use std::time::Instant;
+
+use pillion_broker::internal::{aborted_reads, log_ranges, positions};
+use pillion_wire::ErrorCode;
+use pillion_wire::messages::{ApiVersionsRequest, FetchRequest};
+use uuid::Uuid;
+
+use super::producer::{self, ID, Identity, SETTINGS};
+use crate::groups::member;
+use crate::support::{
+    Client, Fetched, TestBroker, batch, create_topic, eventually, fetch, fetch_request, list_offset, produce, read_all,
+    records_of,
+};
+
+pub(crate) const VIEW: [(&str, &str); 4] =
+    [SETTINGS[0], SETTINGS[1], ("transaction.visibility", "committed"), ("log.retention.check.interval.ms", "50")];
+/// Keeps no record, and no file of a deleted segment.
+pub(crate) const EXPIRING: [(&str, &str); 2] = [("retention.ms", "1000"), ("file.delete.delay.ms", "0")];
+const LASTING: [(&str, &str); 1] = [("retention.ms", "-1")];
+
+pub(crate) fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as i64
+}
+
+/// Begins a transaction in partition 0 of `v`, with a batch for each value.
+fn begin(client: &mut Client, values: &[&str]) -> Identity {
+    let identity = producer::init(client, ID, 5);
+    for (sequence, value) in (0..).zip(values) {
+        assert_eq!(
+            producer::write(client, "v", 0, producer::batch_at(identity, sequence, &[value], now_ms()), 12).0,
+            0
+        );
+    }
+    identity
+}
+
+pub(crate) fn transact(client: &mut Client, values: &[&str], commit: bool) {
+    let identity = begin(client, values);
+    producer::end(client, identity, commit, 5);
+    // The id can be taken again only when the markers are durable.
+    producer::init(client, ID, 5);
+}
+
+pub(crate) fn offsets(client: &mut Client) -> Vec<i64> {
+    read_all(client, "v", 0).iter().map(|record| record.offset).collect()
+}
+
+fn with_topic(broker: &TestBroker, configs: &[(&str, &str)]) -> Client {
+    let mut client = producer::coordinator(broker);
+    create_topic(&mut client, "v", 1, configs);
+    client
+}
+
+#[test]
+fn batches_of_any_size_are_served_without_markers_and_aborted_records() {
+    for bytes in [1, 100_000] {
+        let broker = TestBroker::fresh(&VIEW);
+        let mut client = with_topic(&broker, &LASTING);
+        for commit in [true, false, true, true, false] {
+            transact(&mut client, &[&"x".repeat(bytes)], commit);
+        }
+        for (isolation_level, max_bytes, from, expected) in
+            [(0, 1 << 20, 0, &[0, 4, 6][..]), (1, 1 << 20, 1, &[4, 6]), (0, 1, 1, &[4])]
+        {
+            let request = FetchRequest { isolation_level, max_bytes, ..fetch_request("v", 0, from) };
+            let data = client.call(&request, 12).responses.remove(0).partitions.remove(0);
+            assert_eq!(Vec::from_iter(records_of(&data.bytes(), 0).iter().map(|record| record.offset)), expected);
+            assert_eq!((data.high_watermark, data.last_stable_offset), (7, 7));
+            assert_eq!(data.aborted_transactions.unwrap_or_default(), []);
+        }
+        assert_eq!(list_offset(&mut client, "v", 0, -1).offset, 7);
+        assert_eq!(log_ranges(&broker.observer(), "v")[0], 0..7);
+        assert_eq!(aborted_reads(&broker.observer(), Instant::now()), []);
+    }
+}
+
+#[test]
+fn a_fetch_waits_through_a_long_aborted_transaction_for_the_next_record() {
+    let broker = TestBroker::fresh(&VIEW);
+    let mut client = with_topic(&broker, &LASTING);
+    transact(&mut client, &["first"], true);
+    let mut consumer = broker.client();
+    consumer.send(&FetchRequest { max_wait_ms: 600_000, ..fetch_request("v", 0, 1) }, 12);
+    transact(&mut client, &[&*"x".repeat(500_000); 20], false);
+    transact(&mut client, &["next"], true);
+    let data = consumer.receive::<FetchRequest>(12).responses.remove(0).partitions.remove(0);
+    assert_eq!(Vec::from_iter(records_of(&data.bytes(), 0).iter().map(|record| record.offset)), [23]);
+}
+
+#[test]
+fn an_open_transaction_holds_back_later_records_but_the_uncommitted_end_counts_them() {
+    let broker = TestBroker::fresh(&VIEW);
+    let mut client = with_topic(&broker, &LASTING);
+    transact(&mut client, &["first"], true);
+    let open = begin(&mut client, &["open"]);
+    assert_eq!(list_offset(&mut client, "v", 0, -1).offset, 1);
+    produce(&mut client, "v", 0, batch(&["plain"]));
+    assert_eq!(offsets(&mut client), [0]);
+    assert_eq!((producer::stable(&mut client, "v", 0), list_offset(&mut client, "v", 0, -1).offset), (1, 4));
+    producer::end(&mut client, open, false, 5);
+    eventually("the later record", || offsets(&mut client) == [0, 3]);
+}
+
+#[test]
+fn a_group_keeps_its_place_when_the_view_is_turned_on_and_connectors_keep_the_real_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = TestBroker::start(directory.path(), &SETTINGS);
+    let mut client = with_topic(&broker, &LASTING);
+    transact(&mut client, &["committed"], true);
+    transact(&mut client, &["aborted"], false);
+    assert_eq!(member::commit(&mut client, "g", "v", 0, 4), 0);
+    broker.stop();
+
+    let broker = TestBroker::start(directory.path(), &VIEW);
+    let mut client = producer::coordinator(&broker);
+    let committed = |client: &mut Client| member::fetch(client, "g", ("v", Uuid::nil()), 0, 8).committed_offset;
+    assert_eq!(committed(&mut client), 1);
+    for position in 1..=4 {
+        let data = fetch(&mut client, "v", 0, position);
+        assert_eq!((data.error_code, data.high_watermark, data.bytes().len()), (0, position, 0));
+    }
+    assert_eq!(fetch(&mut client, "v", 0, 5).error_code, ErrorCode::OffsetOutOfRange.code());
+
+    let connector = ApiVersionsRequest {
+        client_software_name: "pillion".to_owned(),
+        client_software_version: "0.3.0".to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    client.call(&connector, 3);
+    assert_eq!((committed(&mut client), list_offset(&mut client, "v", 0, -1).offset), (4, 4));
+    assert_eq!(offsets(&mut client), [0, 1, 2, 3]);
+}
+
+#[test]
+fn retention_frees_the_records_but_keeps_the_offset_on_which_consumers_rest() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = TestBroker::start(directory.path(), &VIEW);
+    let mut client = with_topic(&broker, &EXPIRING);
+    for (segment, resting) in [(0, 1), (4, 5)] {
+        transact(&mut client, &["committed"], true);
+        transact(&mut client, &["aborted"], false);
+        eventually("the expiry", || list_offset(&mut client, "v", 0, -2).offset == resting);
+        eventually("the deletion", || !directory.path().join(format!("v-0/{segment:020}.log")).exists());
+        for settings in [&SETTINGS[..], &VIEW] {
+            broker.abandon();
+            broker = TestBroker::start(directory.path(), settings);
+            client = producer::coordinator(&broker);
+            assert!(producer::read_committed_from(&mut client, "v", 0, resting).is_empty());
+        }
+        assert_eq!([-2, -1].map(|which| list_offset(&mut client, "v", 0, which).offset), [resting; 2]);
+    }
+}
+
+#[test]
+fn without_the_view_a_consumer_of_aborted_records_is_listed() {
+    let broker = TestBroker::fresh(&SETTINGS);
+    let mut client = with_topic(&broker, &LASTING);
+    let listed = || aborted_reads(&broker.observer(), Instant::now());
+    transact(&mut client, &["committed"], true);
+    transact(&mut client, &["aborted"], false);
+    assert_eq!(producer::read_committed(&mut client, "v", 0), ["committed"]);
+    client.call(&FetchRequest { max_bytes: 1, ..fetch_request("v", 0, 0) }, 12);
+    transact(&mut client, &["later"], true);
+    assert_eq!(listed(), []);
+    // This is the position of a consumer that received the record before a crash aborted it.
+    fetch(&mut client, "v", 0, 3);
+    eventually("the report", || listed().iter().any(|(_, topic)| &**topic == "v"));
+}
+
+#[test]
+fn a_group_has_no_lag_after_a_restart_that_follows_a_long_aborted_transaction() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = TestBroker::start(directory.path(), &VIEW);
+    let mut client = with_topic(&broker, &LASTING);
+    transact(&mut client, &["committed"], true);
+    transact(&mut client, &[&*"x".repeat(1_000_000); 20], false);
+    assert_eq!(member::commit(&mut client, "g", "v", 0, 1), 0);
+    broker.stop();
+    let broker = TestBroker::start(directory.path(), &VIEW);
+    broker.await_coordinators();
+    assert_eq!(positions(&broker.observer(), "g", 1)[0].1[0].lag, 0);
+}
+
+#[test]
+fn a_backlog_in_one_partition_leaves_room_for_the_others() {
+    let broker = TestBroker::fresh(&[&VIEW[..], &[("memory.budget.bytes", "8388608")]].concat());
+    let mut client = with_topic(&broker, &LASTING);
+    create_topic(&mut client, "w", 1, &LASTING);
+    produce(&mut client, "w", 0, batch(&["other"]));
+    for _ in 0..30 {
+        transact(&mut client, &[&"x".repeat(4_000)], true);
+    }
+    let mut request = fetch_request("v", 0, 0);
+    request.topics.extend(fetch_request("w", 0, 0).topics);
+    let response = client.call(&request, 12);
+    let counts = [0, 1].map(|topic| records_of(&response.responses[topic].partitions[0].bytes(), 0).len());
+    assert!(matches!(counts, [2..30, 1]), "{counts:?}");
+}
