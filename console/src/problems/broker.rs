@@ -1,7 +1,9 @@
 //! The problems of the broker and of its replica set.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use pillion_broker::internal::aborted_reads;
 use pillion_broker::{DiskSnapshot, ReplicaSetStatus, Unready};
 
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -19,6 +21,8 @@ pub(super) struct Facts {
     pub(super) offline_partitions: usize,
     pub(super) damaged_partitions: usize,
     pub(super) healed_ranges: u64,
+    /// The client ids that were given aborted records, each with the topic.
+    pub(super) aborted_reads: Vec<(String, Arc<str>)>,
     pub(super) replica_set: Option<ReplicaSetStatus>,
 }
 
@@ -35,6 +39,7 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
         offline_partitions: totals.offline_partition_count,
         damaged_partitions: broker.damaged_logs().unwrap_or(0),
         healed_ranges: broker.healed_ranges().unwrap_or(0),
+        aborted_reads: aborted_reads(&broker, Instant::now()),
         replica_set: broker.replica_set().map(|set| set.status()),
     })
 }
@@ -75,6 +80,11 @@ pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
     }
     if facts.healed_ranges > 0 {
         problems.push(codes::DAMAGE_HEALED.of(broker, format!("{} since the process started", facts.healed_ranges)));
+    }
+    for (client_id, topic) in &facts.aborted_reads {
+        let detail = format!("it reads {topic} with read_uncommitted");
+        let problem = codes::ABORTED_RECORDS_READ.of(&Subject::named("client", client_id), detail);
+        problems.push(problem.revealing(Some(topic), None));
     }
     problems.extend(set.and_then(of_replica_set));
     for member in set.iter().flat_map(|set| &set.members).filter(|member| member.has_critical_problem) {

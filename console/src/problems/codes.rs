@@ -55,6 +55,9 @@ codes! {
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
         "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits.",
         "Start or fix its consumers, or delete the group if it is unused.";
+    ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
+        "In the last hour, a `read_uncommitted` consumer fetched records of an aborted transaction.",
+        "Set `isolation.level=read_committed` in the consumer, or restart pillion with `transaction.visibility=committed`, which works for every client.";
     REPLICA_SET_UNAVAILABLE = "replica-set-unavailable", Critical, "cannot commit records",
         "The set has had no leader, or too few members, for 30 s.",
         "Run `pillion cluster status`, and start the missing members or PostgreSQL.";
@@ -85,6 +88,9 @@ codes! {
     CONTEXT_UNREADABLE = "context-unreadable", Warning, "trace contexts cannot be read",
         "In the last hour, an event was published without its trace context, or without a part of it.",
         "Store a W3C `traceparent`: by itself, in lines of `name=value`, or in a flat JSON object.";
+    KEYS_MOVED = "keys-moved", Warning, "a key's new events may have overtaken its earlier ones",
+        "In the last day, keys moved to a topic's added partitions while a group had unread events, or the topic is compacted.",
+        "No event is lost. If a consumer depends on each key's order, check what it handled from that time on.";
     PRUNE_FAILING = "prune-failing", Warning, "the outbox cannot be pruned",
         "`outbox.retention.ms` cannot be applied.", "Remove the cause; pruning retries by itself.";
     TABLE_STALE = "table-stale", Critical, "a table's records may differ from its rows",

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pillion_cdc::internal::{
-    Flow, Gap, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, prune_error, unknown_converters,
-    unreadable_contexts,
+    Flow, Gap, MovedKeys, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, moved_keys, prune_error,
+    unknown_converters, unreadable_contexts,
 };
 use pillion_cdc::{Snapshot, StaleState, Staleness, State, TableSnapshot, TableSnapshotState};
 
@@ -18,6 +18,8 @@ const LONG_WORK_TIME: Duration = Duration::from_secs(900);
 const HOLDER_TIME: Duration = Duration::from_secs(300);
 /// The time for which an unreadable trace context is reported.
 const CONTEXT_TIME_MS: i64 = 3_600_000;
+/// The time for which keys that have moved are reported.
+const MOVED_KEYS_TIME_MS: i64 = 24 * 3_600_000;
 const TABLE_PROBLEMS_MAX: usize = 100;
 
 #[derive(Default)]
@@ -28,6 +30,7 @@ pub(super) struct Facts {
     pub(super) paused_since_ms: Option<i64>,
     pub(super) prune_error: Option<String>,
     pub(super) contexts: UnreadableContexts,
+    pub(super) moved_keys: Vec<MovedKeys>,
     pub(super) gap: Option<Gap>,
     pub(super) captures_tables: bool,
 }
@@ -44,6 +47,7 @@ pub(super) fn check(
         paused_since_ms: status.suspended_since_ms(),
         prune_error: prune_error(status),
         contexts: unreadable_contexts(status),
+        moved_keys: moved_keys(status),
         gap: accepted_gap(status),
         captures_tables: config.capture.is_enabled(),
     };
@@ -93,6 +97,12 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
     if *count > 0 && now_ms - last_time_ms < CONTEXT_TIME_MS {
         let detail = format!("{count} since the process started, last in {last_reason}");
         problems.push(codes::CONTEXT_UNREADABLE.of(subject, detail));
+    }
+    for MovedKeys { topic, time_ms, detail } in &facts.moved_keys {
+        if now_ms - time_ms < MOVED_KEYS_TIME_MS {
+            let detail = format!("{} ago, {detail}", age_of(*time_ms, now_ms));
+            problems.push(codes::KEYS_MOVED.of(subject, detail).revealing(Some(topic), None));
+        }
     }
     if let Some(gap @ Gap { id, time_ms, .. }) = &facts.gap {
         let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), gap.descriptions().join("; later, "));
