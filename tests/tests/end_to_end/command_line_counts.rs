@@ -160,3 +160,21 @@ async fn records_that_expire_before_the_first_fetch_fail_only_a_read_from_their_
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_transaction_ends_the_output_only_in_the_committed_view() -> Result<()> {
+    for (visibility, expected) in [("all", "open\nlater\n"), ("committed", "a\nb\n")] {
+        let broker = Pillion::server("broker").set([format!("transaction.visibility={visibility}")]).start().await?;
+        write(&broker, &["a", "aborted", "b"]).await?;
+        let bootstrap_servers = vec![broker.address().to_owned()];
+        let client = Client::connect(ClientConfig { bootstrap_servers, ..ClientConfig::default() }).await?;
+        let producer = client.transactional_producer(TransactionalConfig::new("slow")).await?;
+        let open = producer.begin().await?;
+        open.send(ProducerRecord { topic: "events".into(), value: Some("open".into()), ..Default::default() })
+            .await?
+            .await?;
+        write(&broker, &["later"]).await?;
+        assert_eq!(printed(&broker, "consume events --from -2 --exit-at-end").await?, expected);
+    }
+    Ok(())
+}

@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use pillion_client::{Admin, Assignment, Client, Consumer, ConsumerConfig, IsolationLevel, ListedOffset, Offset};
+use pillion_client::{Assignment, Client, Consumer, ConsumerConfig, IsolationLevel, ListedOffset, Offset};
 use tokio_util::sync::CancellationToken;
 
 use super::expired::skip_expired;
@@ -44,7 +44,7 @@ pub(super) async fn read(
     printer: &mut Printer,
     stop: &CancellationToken,
 ) -> Result<()> {
-    let parts = parts(&client.admin(), &range).await?;
+    let parts = parts(client, &range).await?;
     let Some(assignments) = stop.run_until_cancelled(assignments(client, &range, &parts)).await else { return Ok(()) };
     let mut consumer = client.consumer(range.config.clone());
     consumer.set_limits(printer.limits());
@@ -85,7 +85,8 @@ pub(super) async fn read(
 ///
 /// # Errors
 /// When the topic is unknown, or a leader does not answer in time.
-pub(super) async fn ends(admin: &Admin, topic: &str, isolation: IsolationLevel) -> Result<Vec<ListedOffset>> {
+pub(super) async fn ends(client: &Client, topic: &str, isolation: IsolationLevel) -> Result<Vec<ListedOffset>> {
+    let admin = client.admin();
     let listed = match isolation {
         IsolationLevel::ReadCommitted => admin.list_stable_offsets(topic).await,
         IsolationLevel::ReadUncommitted => admin.list_offsets(topic, Offset::Latest).await,
@@ -96,8 +97,22 @@ pub(super) async fn ends(admin: &Admin, topic: &str, isolation: IsolationLevel) 
                 "topic {topic} does not exist. Check the name with `pillion topic list`, or add --wait to wait for it"
             )
         }
+        Ok(listed) if isolation == IsolationLevel::ReadUncommitted => reachable_ends(client, topic, listed).await,
         listed => Ok(listed?),
     }
+}
+
+/// Lowers the ends that are after an open transaction, if the broker has the committed view and so holds back every reader there.
+async fn reachable_ends(client: &Client, topic: &str, mut ends: Vec<ListedOffset>) -> Result<Vec<ListedOffset>> {
+    let counter = record_counter(client);
+    for (end, stable) in ends.iter_mut().zip(client.admin().list_stable_offsets(topic).await?) {
+        let Some(stable) = stable.offset.filter(|stable| Some(*stable) < end.offset) else { continue };
+        let probe = counter.offsets(topic, end.partition, stable..stable + 1, IsolationLevel::ReadUncommitted).await;
+        if probe.is_ok_and(|found| found.next_offset == stable) {
+            end.offset = Some(stable);
+        }
+    }
+    Ok(ends)
 }
 
 /// The start of each partition. The end is the one that was listed, so that no record is missed before the first fetch.
@@ -125,10 +140,11 @@ async fn assignments(client: &Client, range: &Range<'_>, parts: &[Part]) -> Resu
     Ok(assignments)
 }
 
-async fn parts(admin: &Admin, range: &Range<'_>) -> Result<Vec<Part>> {
+async fn parts(client: &Client, range: &Range<'_>) -> Result<Vec<Part>> {
+    let admin = client.admin();
     let mut parts = Vec::new();
     for topic in range.topics {
-        let ends = ends(admin, topic, range.config.isolation_level).await?;
+        let ends = ends(client, topic, range.config.isolation_level).await?;
         let starts = admin.list_offsets(topic, Offset::Earliest).await?;
         let at_time = match range.to {
             Some(Stop::Time(ms)) => admin.list_offsets(topic, Offset::Timestamp(ms)).await?,

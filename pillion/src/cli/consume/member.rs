@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_client::{
-    Admin, Client, CommittedOffset, ErrorCode, GroupConfig, GroupConsumer, GroupError, GroupProtocol, IsolationLevel,
-    Polled, TopicPartition,
+    Client, CommittedOffset, ErrorCode, GroupConfig, GroupConsumer, GroupError, GroupProtocol, IsolationLevel, Polled,
+    TopicPartition,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +34,7 @@ pub(super) async fn read(
     for topic in &config.topics {
         if exits_at_end {
             // A member waits for topics that are not there yet, and would never come to their end.
-            assigned::ends(&client.admin(), topic, isolation).await?;
+            assigned::ends(client, topic, isolation).await?;
         } else if let Err(error) = client.admin().describe_topics(std::slice::from_ref(topic)).await
             && error.error_code() == Some(ErrorCode::TopicAuthorizationFailed)
         {
@@ -44,7 +44,7 @@ pub(super) async fn read(
     }
     let mut member = Member {
         consumer: client.group_consumer_with(config, protocol)?,
-        admin: client.admin(),
+        client: client.clone(),
         isolation,
         printed: BTreeMap::new(),
         ends: exits_at_end.then(BTreeMap::new),
@@ -59,7 +59,7 @@ pub(super) async fn read(
 
 struct Member {
     consumer: GroupConsumer,
-    admin: Admin,
+    client: Client,
     isolation: IsolationLevel,
     /// Where to go on behind what was printed and is not committed yet.
     printed: BTreeMap<TopicPartition, (i64, i32)>,
@@ -103,7 +103,7 @@ impl Member {
         let mut topics: Vec<&str> = added.iter().map(|one| one.topic.as_str()).collect();
         topics.dedup();
         for topic in topics {
-            for listed in assigned::ends(&self.admin, topic, self.isolation).await? {
+            for listed in assigned::ends(&self.client, topic, self.isolation).await? {
                 ends.insert(TopicPartition::new(topic, listed.partition), listed.offset.unwrap_or(0));
             }
         }

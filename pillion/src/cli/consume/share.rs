@@ -48,7 +48,7 @@ pub(super) async fn read(
     if share.exits_when_idle {
         // A member waits for topics that do not exist, and would never become idle.
         for topic in share.topics {
-            assigned::ends(&client.admin(), topic, IsolationLevel::ReadUncommitted).await?;
+            assigned::ends(client, topic, IsolationLevel::ReadUncommitted).await?;
         }
     }
     if std::io::stderr().is_terminal() {
