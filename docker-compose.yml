@@ -93,6 +93,7 @@ x-service: &service
 x-member-environment: &member-environment
   PILLION_CONFIG: /etc/pillion/pillion.toml
   PILLION_CLUSTER: postgresql://shop:shop@ticker-db:5432/ticker # decides which member leads
+  PILLION_TRANSACTION_VISIBILITY: committed # consumers see neither transaction markers nor aborted events
   PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members
   PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox
 
@@ -327,6 +328,7 @@ services:
       - --listener=INTERNAL://0.0.0.0:9092=secure:9092
       - --set=listener.security.protocol.map=INTERNAL:SASL_SSL
       - --set=listener.name.internal.sasl.enabled.mechanisms=SCRAM-SHA-512
+      - --set=transaction.visibility=committed
       - --set=ui.listen=0.0.0.0:9180
       - --set=ui.allowed.hosts=secure
       - --set=ui.ssl.certificate.location=/var/lib/pillion/security/broker.pem
@@ -415,7 +417,7 @@ services:
     pull_policy: never
     profiles: [tools]
     mem_limit: *memory
-    command: [consume, outbox.event.tick, --read-committed, --wait]
+    command: [consume, outbox.event.tick, --wait]
     environment: { PILLION_BOOTSTRAP: "member-1:9092,member-2:9092,member-3:9092" }
 
   # Only with `--profile metrics`.

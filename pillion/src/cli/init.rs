@@ -18,6 +18,9 @@ on.failure = "pause"        # retry a failed connector, while everything else ke
 on.gap = "recover"          # after a failover, publish the missed rows from the outbox
 outbox.retention.ms = "7d"  # delete rows this long after they were published
 
+# To let Kafka consumers start before the first event, name their topics, each with its number of partitions.
+# declared.topics = ["outbox.event.order:3"]
+
 # For backups, uncomment this line. Give each deployment its own BACKUP_URL: a directory on another disk, or s3://bucket/prefix.
 # backup = { url = "${env:BACKUP_URL}", restore = "if-empty" }
 

@@ -29,6 +29,26 @@ enum Value {
 
 pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
     NewerDefault {
+        key: "transaction.visibility",
+        value: Value::Fixed("committed"),
+        effect: "Every Kafka client gets each event once, whatever its isolation level, and its lag reaches 0.",
+    },
+    NewerDefault {
+        key: "on.partitions.changed",
+        value: Value::Fixed("allow"),
+        effect: "A connector continues when a topic gains partitions, and reports it if that may have reordered events.",
+    },
+    NewerDefault {
+        key: "topic.key.partitions",
+        value: Value::Fixed("original"),
+        effect: "A captured table's rows stay in their partitions, so that no outdated version is left in another.",
+    },
+    NewerDefault {
+        key: "group.added.partitions.reset",
+        value: Value::Fixed("earliest"),
+        effect: "A consumer group does not skip the first events of a partition that is added to its topic.",
+    },
+    NewerDefault {
         key: "backup.slot.copies",
         value: Value::Fixed("if-needed"),
         effect: "With `on.gap=recover`, backups of an outbox that keeps its rows need no further replication slots.",

@@ -95,13 +95,20 @@ impl Configuration {
             && named.is_empty()
             && subscriptions.is_empty()
             && !plain.keys().any(|key| connectors::is_address(key));
-        let (connectors, subscriptions) = match parts.connector {
+        let (mut connectors, subscriptions) = match parts.connector {
             true => (
                 connectors::read(plain, &named, parts.broker, !subscriptions.is_empty(), problems, warnings),
                 subscriptions::read(plain, &subscriptions, problems),
             ),
             false => Default::default(),
         };
+        let declared =
+            plain.get("declared.topics").and_then(|list| pillion_broker::internal::parse_declared_topics(&list.value));
+        for topic in declared.iter().flatten() {
+            for connector in &mut connectors {
+                pillion_cdc::internal::declare_topic(&mut connector.config, &topic.name, topic.partitions);
+            }
+        }
         let (console, console_options) = reader.console();
         let log_level = reader.log_level();
         let problems: Vec<_> = reader.problems.iter().map(|problem| secrets.message(problem)).collect();

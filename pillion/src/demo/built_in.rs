@@ -217,7 +217,7 @@ fn print_next_steps(addresses: &Addresses, database_url: &str, trace_id: Option<
         "
 Publish an event of your own, in another terminal:
   psql '{database_url}' -c \"INSERT INTO outbox VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
-  pillion consume {TOPIC} -b {} --read-committed
+  pillion consume {TOPIC} -b {}
 
 New events appear below. Press Ctrl-C to stop.",
         addresses.broker

@@ -238,6 +238,7 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
     }
     let mut broker = BrokerConfig::new(PathBuf::from(data), listen);
     broker.free_bytes_min = Some(FREE_BYTES_MIN);
+    broker.set("transaction.visibility", "committed")?;
     Ok((Configuration { broker: Some(broker), connectors, ..Configuration::default() }, statuses))
 }
 

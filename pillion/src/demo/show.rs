@@ -149,7 +149,7 @@ fn print_next_steps(stage: &Stage, front: SocketAddr) {
 Try these in another terminal:
   curl http://{front}/orders -H 'content-type: application/json' \\
        -d '{{\"customer\":\"you\",\"sku\":\"bicycle\",\"quantity\":1,\"amountCents\":49900}}'
-  pillion consume outbox.event.order -b {broker} --read-committed
+  pillion consume outbox.event.order -b {broker}
   kcat -b {broker} -L
   psql '{database_url}' -c 'SELECT id, sku, state, reason FROM orders'
 "

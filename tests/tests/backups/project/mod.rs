@@ -1,5 +1,6 @@
 //! Accidents of a generated project with two services on one server. Pillion's role is not a superuser.
 
+mod consumers;
 mod ownership;
 mod recovery;
 mod retention;

@@ -1,0 +1,92 @@
+//! Kafka consumers with their default settings, declared topics and added partitions.
+
+use anyhow::Result;
+use pillion_test_kit::{Pillion, Running, wait_for};
+use pillion_test_postgres::Server;
+
+use super::{Project, TEN_SLOTS, until_healthy, until_problems};
+use crate::scene::{EVENTS, lines};
+
+async fn consume_in_group(running: &Running, flags: &str) -> Result<String> {
+    running.cli(&format!("consume {EVENTS} --group billing --exit-at-end {flags}")).succeed().await
+}
+
+/// Waits until the subscriptions have committed to their groups too.
+async fn until_subscriptions_caught_up(running: &Running) -> Result<()> {
+    for service in super::SERVICES {
+        let series = format!(r#"pillion_group_lag_records{{group="pillion-subscription-{service}",topic="{EVENTS}"}}"#);
+        wait_for("no lag", || async { Ok(running.metric(&series).await.ok().filter(|lag| *lag == 0.0)) }).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn added_partitions_stop_nothing_and_are_reported_only_if_a_group_lags() -> Result<()> {
+    let settings = format!("declared.topics = ['{EVENTS}:1']\ntopic.creation.default.retention.ms = 987654321");
+    let project = Project::new(TEN_SLOTS, &settings).await?;
+    let running = project.run().await?;
+    assert_eq!(consume_in_group(&running, "").await?, "");
+    project.send(1..=3).await?;
+    project.assert_delivered(&running, 3).await?;
+    assert_eq!(consume_in_group(&running, "").await?, lines(1..=3));
+    assert!(running.cli("topic describe --json").arg(EVENTS).succeed().await?.contains("987654321"));
+    until_subscriptions_caught_up(&running).await?;
+    running.cli("topic alter --partitions 3").arg(EVENTS).succeed().await?;
+    // The connector notices at its start, or within five minutes.
+    project.stop(running).await?;
+
+    let running = project.run().await?;
+    project.send(4..=4).await?;
+    project.until_received(&running, 4).await?;
+    until_healthy(&running).await?;
+    let in_added_partition = consume_in_group(&running, "--from end --format %p:%s").await?;
+    assert!(["1:4", "2:4"].contains(&in_added_partition.trim()), "{in_added_partition}");
+    project.send(5..=5).await?;
+    project.until_received(&running, 5).await?;
+    project.stop(running).await?;
+
+    project.edit("machine.toml", ":1']", ":4']")?;
+    let running = project.run().await?;
+    project.send(6..=6).await?;
+    assert_eq!(project.until_received(&running, 6).await?, lines(1..=6));
+    let problems = until_problems(&running, |list| list.contains("keys-moved")).await?;
+    assert!(problems.contains("from 3 to 4 partitions") && problems.contains("billing"), "{problems}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_group_of_a_declared_topic_continues_after_a_restore() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, &format!("declared.topics = ['{EVENTS}:2']")).await?;
+    let running = project.run_with_history().await?;
+    assert_eq!(consume_in_group(&running, "").await?, lines(1..=3));
+    project.command("backup now").succeed().await?;
+    project.send(4..=5).await?;
+    project.until_confirmed().await?;
+    project.lose_volume(running).await?;
+
+    let running = project.run().await?;
+    project.send(6..=6).await?;
+    project.assert_delivered(&running, 6).await?;
+    assert_eq!(consume_in_group(&running, "--from end").await?, lines(4..=6));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_captured_row_stays_in_its_partition_of_a_declared_topic() -> Result<()> {
+    let server = Server::start().await?;
+    let database = server.connect().await?;
+    database.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 10)").await?;
+    let settings =
+        ["defaults=0.4", "declared.topics=pillion.public.t:1", "topic.creation.default.cleanup.policy=compact"];
+    let command = Pillion::server("run --capture tables --table public.t --auto-init --postgres").arg(server.url());
+    let mut running = command.set(settings).start().await?;
+    running.cli("consume pillion.public.t --count 10").succeed().await?;
+    assert!(running.cli("topic describe pillion.public.t").succeed().await?.contains("compact"));
+    running.cli("topic alter pillion.public.t --partitions 3").succeed().await?;
+    running.terminate().await?;
+    running.restart().await?;
+    database.batch_execute("DELETE FROM t").await?;
+    let partitions = running.cli("consume pillion.public.t --count 30 --format %p").succeed().await?;
+    assert_eq!(partitions.replace('\n', ""), "0".repeat(30));
+    Ok(())
+}
