@@ -44,7 +44,7 @@ pub(super) fn take_from_memory(state: &FetchState, search: &mut Search, slices: 
         let part = match &search.places[place].found {
             Found::Visible { .. } => {
                 // Most often only the transaction index is needed, so the partition is not left for the next response.
-                let Some(bytes) = search.take_visible(state, place, ReadFrom::Memory, slices) else { return false };
+                let Some(bytes) = search.take_visible(state, place, None, slices) else { return false };
                 has_records |= bytes > 0;
                 continue;
             }
@@ -83,14 +83,22 @@ pub(super) fn take_from_memory(state: &FetchState, search: &mut Search, slices: 
 
 /// Takes what is in memory and what the disk brings. Blocks.
 pub(super) fn take_from_disk(state: &FetchState, search: &mut Search, slices: &mut Vec<LogSlice>) {
+    // The partitions of the committed view are counted first, because they share the limits.
+    for place in search.order() {
+        if search.places[place].lacks_end() {
+            search.look(place, ReadFrom::Disk);
+        }
+    }
     let mut budget = cold::COLD_BYTES;
     for place in search.order() {
-        if matches!(search.places[place].found, Found::Cold) && (budget > 0 || search.places[place].lacks_end()) {
+        if matches!(search.places[place].found, Found::Cold) && budget > 0 {
             search.look(place, ReadFrom::Disk);
         }
         let part = match &search.places[place].found {
+            Found::Visible { .. } if budget == 0 => None,
             Found::Visible { .. } => {
-                search.take_visible(state, place, ReadFrom::Disk, slices);
+                let bytes = search.take_visible(state, place, Some(budget), slices);
+                budget = budget.saturating_sub(bytes.unwrap_or(0));
                 continue;
             }
             Found::Slice { slice, .. } if budget > 0 => Some(cold::from_disk(slice, &mut budget)),

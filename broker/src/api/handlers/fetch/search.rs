@@ -9,7 +9,6 @@ use std::sync::Arc;
 use pillion_wire::messages::fetch::EpochEndOffset;
 use pillion_wire::{ErrorCode, Records};
 
-use super::cold::COLD_BYTES;
 use super::context::FetchState;
 use super::session::{Marks, Report};
 use super::visible::{self, Room};
@@ -249,13 +248,13 @@ impl Search {
         }
     }
 
-    /// Reads the records of a [`Found::Visible`], and returns their bytes; `None` if that needs the disk. The partitions
-    /// share the limits on copying and on disk reads equally, so that a backlog in one does not hold up the others.
+    /// Reads the records of a [`Found::Visible`], and returns their bytes; `None` if that needs the disk and there are no
+    /// `disk_bytes`. The partitions share those and the limit on copying equally, so that one backlog does not hold up the others.
     pub(super) fn take_visible(
         &mut self,
         state: &FetchState,
         place: usize,
-        from: ReadFrom,
+        disk_bytes: Option<usize>,
         slices: &mut Vec<LogSlice>,
     ) -> Option<usize> {
         let Place { wanted, held: Ok(held), marks, .. } = &self.places[place] else { return Some(0) };
@@ -267,8 +266,10 @@ impl Search {
         };
         let offsets = wanted.fetch_offset..marks.last_stable_offset;
         let mut limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
-        if from == ReadFrom::Disk {
-            limit = limit.min(COLD_BYTES / self.visible.max(1));
+        let mut from = ReadFrom::Memory;
+        if let Some(bytes) = disk_bytes {
+            from = ReadFrom::Disk;
+            limit = limit.min(bytes / self.visible.max(1));
         }
         let found = match visible::read((state, held), offsets, limit, &room, from, slices) {
             Ok(records) => records.map_or(Found::Nothing, Found::Records),
