@@ -292,6 +292,15 @@ pub fn known_partitions(client: &Client, topic: &str) -> Option<usize> {
     client.shared.metadata.cluster().topic(topic).map(|topic| topic.partitions.len())
 }
 
+/// Updates [`known_partitions`] now.
+///
+/// # Errors
+/// No broker responds.
+pub async fn refresh_metadata(client: &Client) -> Result<(), ClientError> {
+    let metadata = &client.shared.metadata;
+    metadata.served(metadata.request()).await.map(drop)
+}
+
 impl std::fmt::Debug for Client {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Client").field("config", &self.shared.config).finish_non_exhaustive()

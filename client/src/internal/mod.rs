@@ -4,7 +4,7 @@ pub mod lag;
 pub mod reset;
 
 pub use crate::admin::topics::topic_operations;
-pub use crate::client::known_partitions;
+pub use crate::client::{known_partitions, refresh_metadata};
 pub use crate::consumer::continuity::{has_changed_source, positions, start_batches};
 pub use crate::consumer::merging::merge_by_time;
 pub use crate::consumer::rationing::{has_reached_soft_limits, is_decompressing, set_soft_limits};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
 use pillion_client::{AdminError, Client, ConfigResource, ErrorCode, GroupListing};
 
-/// The connector publishes nothing meanwhile.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// The connector publishes nothing meanwhile, and its open transaction must not time out.
+const TIMEOUT: Duration = Duration::from_secs(3);
 const MEMORY_BYTES: usize = 1 << 20;
 const NAMED_GROUPS_MAX: usize = 10;
 

@@ -30,7 +30,8 @@ pub(super) async fn restore(admin: &Admin, wanted: &NewTopic, partitions: usize)
     })
 }
 
-async fn restore_configs(admin: &Admin, wanted: &NewTopic) -> Result<(), AdminError> {
+/// Gives a topic the settings of `wanted`, except those that it has its own value for.
+pub(super) async fn restore_configs(admin: &Admin, wanted: &NewTopic) -> Result<(), AdminError> {
     if wanted.configs.is_empty() {
         return Ok(());
     }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_client::internal::{known_partitions, partition_of_key};
+use pillion_client::internal::{known_partitions, partition_of_key, refresh_metadata};
 use pillion_client::{Admin, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset};
 
-use super::errors::of_admin;
+use super::errors::{of_admin, of_client};
 use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
 use super::{CREATE_TIMEOUT, moved_keys, progress_topic, recreated};
@@ -94,7 +94,8 @@ impl Topics {
         if ends.iter().any(|end| end.offset != Some(0)) {
             return Ok(());
         }
-        recreated::restore(&self.admin, wanted, ends.len()).await
+        // Its partitions stay, because consumers may already have been assigned them.
+        recreated::restore_configs(&self.admin, wanted).await.map_err(of_admin)
     }
 
     /// See [`Publisher::topic_ids`](crate::publish::Publisher::topic_ids).
@@ -155,6 +156,10 @@ impl Topics {
     /// [`PublishError`]; also when keys must stay and the topic has another number of partitions than it had.
     pub(super) async fn count_partitions(&mut self, client: &Client, topic: &Arc<str>) -> Result<(), PublishError> {
         let mut now = self.partitions_of(topic).await?;
+        // The producer must place the keys by the count that is recorded, or they would move unnoticed later.
+        if known_partitions(client, topic).is_some_and(|known| known < now) {
+            refresh_metadata(client).await.map_err(of_client)?;
+        }
         let before = self.partition_counts.lock().count(topic).unwrap_or(now);
         if before < now && self.keeps_original_partitions {
             tracing::warn!(%topic, "only the first {before} of the topic's {now} partitions are used, because topic.key.partitions=original");

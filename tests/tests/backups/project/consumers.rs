@@ -22,7 +22,9 @@ async fn until_subscriptions_caught_up(running: &Running) -> Result<()> {
 
 #[tokio::test]
 async fn added_partitions_stop_nothing_and_are_reported_only_if_a_group_lags() -> Result<()> {
-    let settings = format!("declared.topics = ['{EVENTS}:1']\ntopic.creation.default.retention.ms = 987654321");
+    let settings = format!(
+        "declared.topics = ['{EVENTS}']\ntopic.creation.default = {{ partitions = 5, retention.ms = 987654321 }}"
+    );
     let project = Project::new(TEN_SLOTS, &settings).await?;
     let running = project.run().await?;
     assert_eq!(consume_in_group(&running, "").await?, "");
@@ -45,7 +47,7 @@ async fn added_partitions_stop_nothing_and_are_reported_only_if_a_group_lags() -
     project.until_received(&running, 5).await?;
     project.stop(running).await?;
 
-    project.edit("machine.toml", ":1']", ":4']")?;
+    project.edit("machine.toml", "']", ":4']")?;
     let running = project.run().await?;
     project.send(6..=6).await?;
     assert_eq!(project.until_received(&running, 6).await?, lines(1..=6));
