@@ -292,7 +292,7 @@ kubernetes-updates: ## Update the Helm chart under Kubernetes' StatefulSet contr
 	python3 tests/kubernetes/updates.py $(BEFORE)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-backups backlog
+.PHONY: build-bench bench bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -338,6 +338,10 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
+
+bench-view: ## Compare transaction.visibility=committed with the same build without it; needs kcat; ROUNDS=5, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	BENCHMARK=view.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-scaling: ## Measure the cost of ten times the usual connectors, subscriptions, tables and partitions of a transaction; ONLY="tables topics", PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
