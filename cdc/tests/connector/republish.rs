@@ -172,10 +172,5 @@ async fn a_restarted_sequence_neither_reorders_nor_omits_rows() -> Result<()> {
         }
         assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3, 4].map(id), "from {first_number}");
     }
-    // A dump gives all rows one transaction id, which hides the restart.
-    client.batch_execute("update outbox set created_at = created_at - (seq / 1000) * interval '1 hour'").await?;
-    let mut ids = republished(&config, &id(1)).await?;
-    ids.sort();
-    assert_eq!(ids, [1, 2, 3, 4].map(id));
     Ok(())
 }

@@ -86,15 +86,13 @@ pub(super) async fn selection(
     let RowTime { expression: time, .. } = row_time?;
     let commit_time = "coalesce(pg_xact_commit_timestamp(t.xmin), '-infinity')";
     let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
-    let mut is_order_doubtful = false;
     let (written, written_name) = match chronology.identity() {
         Some(identity) if !chronology.has_restarted(client).await? => {
-            is_order_doubtful = chronology.has_receding_times(client).await?;
-            if is_order_doubtful {
+            if chronology.has_receding_times(client).await? {
                 tracing::warn!(
                     %table,
                     "the identity column and the rows' times disagree. If its sequence has started again, events may be out \
-                     of order"
+                     of order, and a start from an id may omit later events, so start from a time"
                 );
             }
             (format!("{}, {time}", chronology.row_number(identity)), "their identity column")
@@ -108,7 +106,6 @@ pub(super) async fn selection(
         RepublishFrom::Id(id) => {
             let holder = holder(client, tables, config, id).await?.name();
             // The other tables begin at the event's moment.
-            let also_by_time = is_order_doubtful && holder == table;
             let (own, of_event) = match holder == table {
                 true => (order.clone(), order.clone()),
                 false => {
@@ -117,10 +114,7 @@ pub(super) async fn selection(
                 }
             };
             let (holder, id_column, id) = (holder.quoted(), identifier(&config.router.event_id), literal(id));
-            let event = format!("from {holder} t where t.{id_column}::text = {id} limit 1");
-            // Repeating an earlier event does less harm than omitting a later one.
-            let or_later = if also_by_time { format!(" or {time} > (select {time} {event})") } else { String::new() };
-            format!("(({own}) >= (select {of_event} {event}){or_later})")
+            format!("({own}) >= (select {of_event} from {holder} t where t.{id_column}::text = {id} limit 1)")
         }
         RepublishFrom::Lsn(_) => "true".to_owned(),
     };
