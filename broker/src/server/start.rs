@@ -73,12 +73,14 @@ impl Broker {
         let (state, storage) = tokio::task::spawn_blocking(open).await.map_err(|_| StartError::RuntimeEnded)??;
         let mut serving = Serving::new(state);
         serving.start_coordinators();
-        let state = Arc::clone(&serving.state);
-        let declaring = serving.tasks.spawn_blocking(move || {
-            state.create_declared_topics();
-            state.grow_declared_topics();
-        });
-        declaring.await.map_err(|_| StartError::RuntimeEnded)?;
+        if !serving.state.config.declared_topics.is_empty() {
+            let state = Arc::clone(&serving.state);
+            let declaring = serving.tasks.spawn_blocking(move || {
+                state.create_declared_topics();
+                state.grow_declared_topics();
+            });
+            declaring.await.map_err(|_| StartError::RuntimeEnded)?;
+        }
         serving.start_maintenance();
         let verifier = serving.start_verifier();
         serving.spawn(async move {
