@@ -23,7 +23,7 @@ def main():
     if len(sys.argv) < 2:
         raise SystemExit(__doc__)
     kills = int(sys.argv[2]) if len(sys.argv) > 2 else 3
-    with fresh_broker(sys.argv[1], "streams", "streams-kill", {}) as broker:
+    with fresh_broker(sys.argv[1], "streams", "streams-kill", {}) as (broker, _):
         ended = threading.Event()
 
         def kill():
