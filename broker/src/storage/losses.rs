@@ -57,6 +57,7 @@ pub enum LossKind {
     /// Retention deleted records that an active group had not read.
     Expired,
     /// As `Expired`, but the group had no members, so it may have stopped reading the topic on purpose.
+    /// It is also used when only a group's offset has expired, because neither case is certain to be a loss.
     Unattended,
     /// A replica set refused a node because it has the records of another cluster, which the set may have displaced.
     Stranded,

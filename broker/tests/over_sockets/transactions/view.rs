@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
-use pillion_broker::internal::{aborted_reads, log_ranges, positions};
-use pillion_wire::ErrorCode;
+use pillion_broker::internal::{aborted_reads, log_ranges, losses, positions};
+use pillion_wire::frame::encode_request;
 use pillion_wire::messages::{ApiVersionsRequest, FetchRequest};
+use pillion_wire::{Chunk, ErrorCode};
 use uuid::Uuid;
 
 use super::producer::{self, ID, Identity, SETTINGS};
@@ -151,6 +152,40 @@ fn retention_frees_the_records_but_keeps_the_offset_on_which_consumers_rest() {
         }
         assert_eq!([-2, -1].map(|which| list_offset(&mut client, "v", 0, which).offset), [resting; 2]);
     }
+}
+
+#[test]
+fn a_group_is_reported_only_if_retention_cannot_keep_its_offset() {
+    for (aborted_megabytes, start, reported) in [(1, 1, &[][..]), (5, 8, &["g"])] {
+        let directory = tempfile::tempdir().unwrap();
+        let broker = TestBroker::start(directory.path(), &VIEW);
+        let mut client = with_topic(&broker, &[]);
+        transact(&mut client, &["committed"], true);
+        transact(&mut client, &vec![&*"x".repeat(1_000_000); aborted_megabytes], false);
+        assert_eq!(member::commit(&mut client, "g", "v", 0, 1), 0);
+        broker.stop();
+
+        let broker = TestBroker::start(directory.path(), &[&VIEW[..], &[("log.retention.ms", "1")]].concat());
+        let mut client = broker.client();
+        eventually("the expiry", || list_offset(&mut client, "v", 0, -2).offset == start);
+        let losses = losses::read(directory.path()).unwrap();
+        assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.group.as_deref().unwrap())), reported);
+        assert!(losses.iter().all(|loss| loss.detail.contains("from offset 8 on")), "{losses:?}");
+    }
+}
+
+#[test]
+fn without_the_view_kafka_go_is_listed_despite_read_committed() {
+    let broker = TestBroker::fresh(&SETTINGS);
+    let mut client = with_topic(&broker, &LASTING);
+    transact(&mut client, &["aborted"], false);
+    let client_id = "billing@host (github.com/segmentio/kafka-go)";
+    let request = FetchRequest { isolation_level: 1, ..fetch_request("v", 0, 0) };
+    for chunk in encode_request(&request, 10, 1, Some(client_id)).unwrap() {
+        let Chunk::Bytes(bytes) = chunk else { panic!("a request has no external records") };
+        client.send_bytes(&bytes);
+    }
+    eventually("the report", || aborted_reads(&broker.observer(), Instant::now()) == [(client_id.into(), "v".into())]);
 }
 
 #[test]

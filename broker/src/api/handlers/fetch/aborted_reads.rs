@@ -1,4 +1,4 @@
-//! Notices the `read_uncommitted` consumers that are given aborted records, without delaying their responses.
+//! Notices the consumers that are given aborted records, without delaying their responses.
 //!
 //! A consumer usually receives such records while their transaction is still open, and perhaps before the crash that aborts it.
 //! So a fetch of the abort marker counts too.
@@ -17,7 +17,15 @@ use crate::storage::log::{LogError, ReadFrom};
 /// The checks that may wait for a blocking thread. Further responses are not checked.
 pub(super) const CHECKS_MAX: usize = 64;
 /// The characters of a client id that are kept.
-pub(super) const CLIENT_ID_CHARS_MAX: usize = 100;
+const CLIENT_ID_CHARS_MAX: usize = 100;
+/// The end of the default client id of segmentio/kafka-go, which delivers aborted records under either isolation level.
+const KAFKA_GO: &str = "(github.com/segmentio/kafka-go)";
+
+/// The name under which a client is reported, if it passes aborted records on to its application.
+pub(super) fn uncommitted_reader(client_id: &str, isolation: Isolation) -> Option<String> {
+    (isolation == Isolation::ReadUncommitted || client_id.ends_with(KAFKA_GO))
+        .then(|| client_id.chars().take(CLIENT_ID_CHARS_MAX).collect())
+}
 
 /// Checks a response in the background, if its logs have aborts that may concern it.
 pub(super) fn check(origin: &Arc<Origin>, search: &Search, runtime: &Handle) {
@@ -44,7 +52,7 @@ pub(super) fn check(origin: &Arc<Origin>, search: &Search, runtime: &Handle) {
                 tracing::warn!(
                     ?client_id, %topic,
                     "a consumer was given aborted records. Set isolation.level=read_committed in it, or \
-                     transaction.visibility=committed in pillion"
+                     transaction.visibility=committed in pillion, which is the only fix for kafka-go"
                 );
             }
         });

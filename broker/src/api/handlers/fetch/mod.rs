@@ -79,13 +79,15 @@ pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
         && call.has_view()
         && let Some(backlog) = &accounts.backlog
     {
+        // A response of short runs is copied, so it cannot be larger than this.
         bytes_min = bytes_min.min(backlog.copy_allowance().max(1));
     }
     let view = (is_consumer && call.has_view()).then_some(View { bytes_min });
-    let uncommitted_reader = (is_consumer && view.is_none() && isolation == Isolation::ReadUncommitted).then(|| {
-        let client_id = call.header.client_id.as_deref().unwrap_or_default();
-        client_id.chars().take(aborted_reads::CLIENT_ID_CHARS_MAX).collect()
-    });
+    let uncommitted_reader = if is_consumer && view.is_none() {
+        aborted_reads::uncommitted_reader(call.header.client_id.as_deref().unwrap_or_default(), isolation)
+    } else {
+        None
+    };
     let search = Search::new((&call.broker, &permission), (wanted, first), bytes_max, isolation, view);
     let fetch = Arc::new(PendingFetch {
         bytes_min,
