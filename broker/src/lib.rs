@@ -63,7 +63,7 @@ pub mod internal {
     pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{
-        InFlight, Position, aborted_reads, in_flight, log_ranges, positions,
+        InFlight, Position, aborted_reads, failed_declarations, in_flight, log_ranges, positions,
     };
     pub use crate::server::observer::visibility::DeniedTopics;
     pub use crate::server::start::log_start_warnings;

@@ -20,6 +20,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::accounting::WarningRate;
+use crate::config::declared_topics::DeclaredTopic;
 use crate::config::topic::{TopicConfig, TopicConfigError, TopicValues};
 use crate::config::{BrokerConfig, DynamicConfigError, Limits, Settings, SettingsInForce};
 use crate::coordinator::groups::coordinator::{BrokerCluster, GroupCoordinator};
@@ -86,6 +87,8 @@ pub(crate) struct BrokerState {
     topic_refusals: WarningRate,
     checkpoint_files: CheckpointFiles,
     stale_checkpoints: Mutex<StaleCheckpoints>,
+    /// The entries of `declared.topics` that could not be applied, each with the error.
+    declaration_failures: Mutex<Vec<(DeclaredTopic, String)>>,
 }
 
 /// A topic to be made.
@@ -208,6 +211,7 @@ impl BrokerState {
             topic_refusals: WarningRate::default(),
             checkpoint_files,
             stale_checkpoints: Mutex::default(),
+            declaration_failures: Mutex::default(),
         }
     }
 

@@ -1,7 +1,8 @@
-//! Applies `declared.topics`. Nothing is ever shrunk or deleted, and a failure is only logged, because a broker on a full disk
-//! must still start.
+//! Applies `declared.topics`. Nothing is ever shrunk or deleted. A failure is reported as a problem, because a broker on a full
+//! disk must still start.
 
 use super::{BrokerState, TopicSpec};
+use crate::config::declared_topics::DeclaredTopic;
 use crate::config::topic::TopicConfig;
 use crate::storage::in_words;
 
@@ -20,11 +21,7 @@ impl BrokerState {
         });
         for (declared, outcome) in missing.iter().zip(self.create_topics(specs.collect())) {
             if let Err(error) = outcome {
-                tracing::error!(
-                    topic = declared.name,
-                    error = in_words(&error),
-                    "cannot create a topic of declared.topics"
-                );
+                self.report_declaration(declared, format!("it could not be created: {}", in_words(&error)));
             }
         }
     }
@@ -44,9 +41,26 @@ impl BrokerState {
             match grow() {
                 Ok(()) => tracing::info!(topic = declared.name, partitions = count, "added the declared partitions"),
                 Err(error) => {
-                    tracing::error!(topic = declared.name, error, "cannot add the partitions of declared.topics")
+                    self.report_declaration(declared, format!("it could not get {count} partitions: {error}"))
                 }
             }
         }
+    }
+
+    /// The topics whose entries failed and are still not satisfied, each with the error.
+    pub(crate) fn failed_declarations(&self) -> Vec<(String, String)> {
+        let mut failures = self.declaration_failures.lock();
+        failures.retain(|(declared, _)| {
+            let wanted = declared.partitions.unwrap_or(1) as usize;
+            self.topics.by_name(&declared.name).is_none_or(|topic| topic.partitions.len() < wanted)
+        });
+        failures.iter().map(|(declared, error)| (declared.name.clone(), error.clone())).collect()
+    }
+
+    fn report_declaration(&self, declared: &DeclaredTopic, error: String) {
+        tracing::error!(topic = declared.name, error, "cannot apply an entry of declared.topics");
+        let mut failures = self.declaration_failures.lock();
+        failures.retain(|(other, _)| other != declared);
+        failures.push((declared.clone(), error));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::aborted_reads;
+use pillion_broker::internal::{aborted_reads, failed_declarations};
 use pillion_broker::{DiskSnapshot, ReplicaSetStatus, Unready};
 
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -23,6 +23,8 @@ pub(super) struct Facts {
     pub(super) healed_ranges: u64,
     /// The client ids that were given aborted records, each with the topic.
     pub(super) aborted_reads: Vec<(String, Arc<str>)>,
+    /// The declared topics that could not be created or grown, each with the error.
+    pub(super) failed_declarations: Vec<(String, String)>,
     pub(super) replica_set: Option<ReplicaSetStatus>,
 }
 
@@ -40,6 +42,7 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
         damaged_partitions: broker.damaged_logs().unwrap_or(0),
         healed_ranges: broker.healed_ranges().unwrap_or(0),
         aborted_reads: aborted_reads(&broker, Instant::now()),
+        failed_declarations: failed_declarations(&broker),
         replica_set: broker.replica_set().map(|set| set.status()),
     })
 }
@@ -82,8 +85,12 @@ pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
         problems.push(codes::DAMAGE_HEALED.of(broker, format!("{} since the process started", facts.healed_ranges)));
     }
     for (client_id, topic) in &facts.aborted_reads {
-        let detail = format!("it reads {topic} with read_uncommitted");
+        let detail = format!("it reads {topic}");
         let problem = codes::ABORTED_RECORDS_READ.of(&Subject::named("client", client_id), detail);
+        problems.push(problem.revealing(Some(topic), None));
+    }
+    for (topic, error) in &facts.failed_declarations {
+        let problem = codes::DECLARED_TOPIC_FAILED.of(&Subject::named("topic", topic), error.clone());
         problems.push(problem.revealing(Some(topic), None));
     }
     problems.extend(set.and_then(of_replica_set));

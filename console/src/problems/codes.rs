@@ -52,12 +52,15 @@ codes! {
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
         "Correct that node's `--cluster`. If the set should have its data, follow the steps in that node's log.";
+    DECLARED_TOPIC_FAILED = "declared-topic-failed", Warning, "does not match declared.topics",
+        "The broker could not create a topic of `declared.topics`, or add its partitions.",
+        "Remove the cause or correct the entry, and restart pillion.";
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
         "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits.",
         "Start or fix its consumers, or delete the group if it is unused.";
     ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
-        "In the last hour, a `read_uncommitted` consumer fetched records of an aborted transaction.",
-        "Set `isolation.level=read_committed` in the consumer, or restart pillion with `transaction.visibility=committed`, which works for every client.";
+        "In the last hour, a `read_uncommitted` or kafka-go consumer fetched records of an aborted transaction.",
+        "Set `isolation.level=read_committed` in the consumer, or restart pillion with `transaction.visibility=committed`. Only the second works for kafka-go.";
     REPLICA_SET_UNAVAILABLE = "replica-set-unavailable", Critical, "cannot commit records",
         "The set has had no leader, or too few members, for 30 s.",
         "Run `pillion cluster status`, and start the missing members or PostgreSQL.";

@@ -54,6 +54,12 @@ pub fn aborted_reads(observer: &BrokerObserver, now: Instant) -> Vec<(String, Ar
     observer.observed.state.upgrade().map(|state| state.metrics.aborted_reads.list(now)).unwrap_or_default()
 }
 
+/// The topics of `declared.topics` that could not be created or grown, each with the error, whatever the observer's user may describe.
+#[must_use]
+pub fn failed_declarations(observer: &BrokerObserver) -> Vec<(String, String)> {
+    observer.observed.state.upgrade().map(|state| state.failed_declarations()).unwrap_or_default()
+}
+
 /// A consumer group's positions in its first `topics_max` topics by name.
 #[must_use]
 pub fn positions(observer: &BrokerObserver, group: &str, topics_max: usize) -> Vec<(Arc<str>, Vec<Position>)> {

@@ -92,3 +92,14 @@ async fn a_captured_row_stays_in_its_partition_of_a_declared_topic() -> Result<(
     assert_eq!(partitions.replace('\n', ""), "0".repeat(30));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_declared_topic_that_cannot_be_created_is_a_problem_until_it_exists() -> Result<()> {
+    let running = Pillion::server("broker").set(["declared.topics=a.b,a_b"]).start().await?;
+    let problems = until_problems(&running, |list| list.contains("declared-topic-failed")).await?;
+    assert!(problems.contains("a_b collides with a.b"), "{problems}");
+    // A topic that was deleted on purpose is not a failure.
+    running.cli("topic delete a.b").succeed().await?;
+    running.cli("topic create a_b").succeed().await?;
+    until_healthy(&running).await
+}
