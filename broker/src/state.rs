@@ -1,11 +1,11 @@
 //! What every handler reaches: configuration, topics, and the means to make and delete them.
 
-mod added_partitions;
 mod admission;
 mod alterations;
 pub(crate) mod cluster;
 mod declared_topics;
 mod deletion;
+pub(crate) mod group_offsets;
 mod internal_topics;
 pub(crate) mod rejoining;
 mod replica;

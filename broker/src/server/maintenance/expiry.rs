@@ -2,6 +2,8 @@
 //!
 //! The groups are checked before a log's start moves, because a consumer resets its position as soon as it has.
 
+mod resting;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -45,6 +47,7 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, sta
         // A coordinator is loading or stopping.
         Err(_) => by_topic.clear(),
     }
+    resting::advance_groups(broker, &by_topic);
     for Expiring { partition, offsets } in by_topic.values().flatten() {
         partition.apply_retention(offsets.end);
     }
@@ -72,18 +75,9 @@ fn record_unread(
                 }
                 GroupType::Classic | GroupType::Consumer => shard.ask(|core, _| core.readings(name, activity_ms))?,
             };
-            // Share groups and subscriptions always continue at the log's start.
-            let may_reset = !matches!(group.group_type, GroupType::Share) && !name.starts_with(SUBSCRIPTION);
             for (topic, reading) in readings {
-                let Some(expiring) = by_topic.get(&*topic) else { continue };
-                let loss = match describe_unread(expiring, &reading) {
-                    Some(detail) => Some((kind, detail)),
-                    None if may_reset => {
-                        describe_reset(expiring, &reading).map(|detail| (LossKind::Unattended, detail))
-                    }
-                    None => None,
-                };
-                if loss.is_some_and(|(kind, detail)| record(broker, kind, &topic, Some(name), &detail).is_err()) {
+                let detail = by_topic.get(&*topic).and_then(|expiring| describe_unread(expiring, &reading));
+                if detail.is_some_and(|detail| record(broker, kind, &topic, Some(name), &detail).is_err()) {
                     by_topic.remove(&*topic);
                 }
             }
@@ -106,20 +100,6 @@ fn describe_unread(expiring: &[Expiring<'_>], reading: &Reading) -> Option<Strin
         "Retention deleted offsets {start} to {} of partition {index}{others} before the group had committed them.",
         end - 1
     ))
-}
-
-/// Describes a group that has read every expiring record, but loses its offset. A consumer of the committed view cannot move
-/// past hidden batches, and in rare cases retention cannot keep them (see `partition/trimming.rs`).
-fn describe_reset(expiring: &[Expiring<'_>], reading: &Reading) -> Option<String> {
-    expiring.iter().find_map(|Expiring { partition, offsets }| {
-        let index = partition.index();
-        let offset = reading.offsets.get(&index).filter(|offset| partition.has_view() && offsets.contains(offset))?;
-        Some(format!(
-            "Retention deleted the group's offset {offset} of partition {index}, but no unread record. A consumer with \
-             auto.offset.reset=latest may skip the records from offset {} on, which are kept.",
-            offsets.end
-        ))
-    })
 }
 
 fn first_needed(partition: &Partition, reading: &Reading) -> Option<i64> {

@@ -1,10 +1,11 @@
 //! `transaction.visibility=committed`, and the report of aborted records without it.
 
+use std::path::Path;
 use std::time::Instant;
 
 use pillion_broker::internal::{aborted_reads, log_ranges, losses, positions};
 use pillion_wire::frame::encode_request;
-use pillion_wire::messages::{ApiVersionsRequest, FetchRequest};
+use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, JoinGroupRequest};
 use pillion_wire::{Chunk, ErrorCode};
 use uuid::Uuid;
 
@@ -154,24 +155,50 @@ fn retention_frees_the_records_but_keeps_the_offset_on_which_consumers_rest() {
     }
 }
 
-#[test]
-fn a_group_is_reported_only_if_retention_cannot_keep_its_offset() {
-    for (aborted_megabytes, start, reported) in [(1, 1, &[][..]), (5, 8, &["g"])] {
-        let directory = tempfile::tempdir().unwrap();
-        let broker = TestBroker::start(directory.path(), &VIEW);
-        let mut client = with_topic(&broker, &[]);
-        transact(&mut client, &["committed"], true);
-        transact(&mut client, &vec![&*"x".repeat(1_000_000); aborted_megabytes], false);
-        assert_eq!(member::commit(&mut client, "g", "v", 0, 1), 0);
-        broker.stop();
-
-        let broker = TestBroker::start(directory.path(), &[&VIEW[..], &[("log.retention.ms", "1")]].concat());
-        let mut client = broker.client();
-        eventually("the expiry", || list_offset(&mut client, "v", 0, -2).offset == start);
-        let losses = losses::read(directory.path()).unwrap();
-        assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.group.as_deref().unwrap())), reported);
-        assert!(losses.iter().all(|loss| loss.detail.contains("from offset 8 on")), "{losses:?}");
+/// Writes a committed record and some aborted ones. Group `g` has read everything, and group `behind` nothing.
+fn leave_resting_group(directory: &Path, aborted_megabytes: usize, has_member: bool) {
+    let broker = TestBroker::start(directory, &VIEW);
+    let mut client = with_topic(&broker, &[]);
+    transact(&mut client, &["committed"], true);
+    transact(&mut client, &vec![&*"x".repeat(1_000_000); aborted_megabytes], false);
+    assert_eq!(member::commit(&mut client, "g", "v", 0, 1), 0);
+    assert_eq!(member::commit(&mut client, "behind", "v", 0, 0), 0);
+    if has_member {
+        let joined = client.call(&JoinGroupRequest { session_timeout_ms: 300_000, ..member::join_request("g", "") }, 3);
+        assert_eq!(member::sync(&mut client, "g", &joined, 3).error_code, 0);
     }
+    broker.stop();
+}
+
+/// Lets retention move the log's start to `start`. Returns the offset of group `g`, and whether that group is reported.
+fn expire(directory: &Path, settings: &[(&str, &str)], start: i64) -> (i64, bool) {
+    let retention = [("log.retention.ms", "1"), VIEW[3]];
+    let broker = TestBroker::start(directory, &[settings, &retention].concat());
+    let mut client = producer::coordinator(&broker);
+    eventually("the expiry", || list_offset(&mut client, "v", 0, -2).offset == start);
+    let mut committed = |group| member::fetch(&mut client, group, ("v", Uuid::nil()), 0, 8).committed_offset;
+    assert_eq!(committed("behind"), 0);
+    let offset = committed("g");
+    broker.stop();
+    let losses = losses::read(directory).expect("the directory can be listed");
+    (offset, losses.iter().any(|loss| loss.group.as_deref() == Some("g")))
+}
+
+#[test]
+fn a_group_moves_past_aborted_records_that_are_too_large_to_keep() {
+    for has_member in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        leave_resting_group(directory.path(), 5, has_member);
+        assert_eq!(expire(directory.path(), &VIEW[..3], 8), (8, has_member));
+    }
+}
+
+#[test]
+fn a_stopped_group_keeps_a_valid_offset_when_the_view_is_turned_off() {
+    let directory = tempfile::tempdir().unwrap();
+    leave_resting_group(directory.path(), 1, false);
+    assert_eq!(expire(directory.path(), &VIEW[..3], 1), (1, false));
+    assert_eq!(expire(directory.path(), &SETTINGS, 4), (4, false));
 }
 
 #[test]

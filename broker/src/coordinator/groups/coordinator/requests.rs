@@ -33,9 +33,9 @@ impl HostedShard {
         self.request(reply, |core, waiter, now, actions| core.commit(group_id, commit(waiter), now, actions));
     }
 
-    /// See [`GroupShard::commit_missing`].
-    pub(crate) fn commit_missing(self: &Arc<Self>, group_id: &Arc<str>, offsets: Vec<PartitionOffset>, reply: Reply) {
-        self.request(reply, |core, waiter, now, actions| core.commit_missing(group_id, waiter, offsets, now, actions));
+    /// See [`GroupShard::advance_offsets`].
+    pub(crate) fn advance_offsets(self: &Arc<Self>, group_id: &Arc<str>, offsets: Vec<PartitionOffset>, reply: Reply) {
+        self.request(reply, |core, waiter, now, actions| core.advance_offsets(group_id, waiter, offsets, now, actions));
     }
 
     /// DeleteGroups, for one group; `reply` gets the answer.

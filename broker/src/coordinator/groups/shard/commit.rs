@@ -31,8 +31,9 @@ impl GroupShard {
         self.store_commit(group_id, commit, accepted, now, actions);
     }
 
-    /// Commits those of `offsets` for which the group has none, on the broker's own behalf and so whatever its members are.
-    pub(crate) fn commit_missing(
+    /// Commits those of `offsets` for which the group has none or a lower one, on the broker's own behalf and so whatever
+    /// its members are. A replaced offset keeps its metadata.
+    pub(crate) fn advance_offsets(
         &mut self,
         group_id: &Arc<str>,
         waiter: WaiterId,
@@ -41,7 +42,14 @@ impl GroupShard {
         actions: &mut Vec<Action>,
     ) {
         let exists = self.group(group_id).is_some_and(|group| !group.is_dead());
-        offsets.retain(|offset| exists && self.offsets.get(group_id, &offset.topic, offset.partition).is_none());
+        offsets.retain_mut(|PartitionOffset { topic, partition, committed }| {
+            let Some(current) = self.offsets.get(group_id, topic, *partition) else { return exists };
+            committed.metadata = Arc::clone(&current.metadata);
+            // This commit would be later in the log than the consumer's own, and would undo it.
+            let is_changing =
+                self.offsets.is_append_under_way(group_id) || self.offsets.is_pending(group_id, topic, *partition);
+            exists && !is_changing && current.offset < committed.offset
+        });
         let commit = Commit {
             waiter,
             member_id: Arc::default(),
