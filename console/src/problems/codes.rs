@@ -47,7 +47,7 @@ codes! {
         "The broker discarded records that it may have acknowledged.",
         "Run `pillion outbox audit --repair`, and check other producers' records.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
-        "Retention deleted records that an active group had not read. It is critical for a subscription, or if the group had members.",
+        "Retention deleted records that an active group had not read. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",
         "Raise the retention or fix its consumers. `pillion outbox republish` sends events again, to every group.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",

@@ -37,7 +37,9 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, sta
             by_topic.entry(partition.topic()).or_default().push(Expiring { partition, offsets });
         }
     }
-    match record_unread(broker, &mut by_topic, activity_time_ms(started_ms, now_ms)) {
+    let activity_ms = activity_time_ms(started_ms, now_ms);
+    let recorded = record_unread(broker, &mut by_topic, activity_ms);
+    match recorded.and_then(|()| resting::advance_groups(broker, &by_topic, activity_ms)) {
         Ok(()) => {}
         // An unreadable coordinator must not fill the disk.
         Err(ErrorCode::CoordinatorNotAvailable) => {
@@ -47,7 +49,6 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, sta
         // A coordinator is loading or stopping.
         Err(_) => by_topic.clear(),
     }
-    resting::advance_groups(broker, &by_topic);
     for Expiring { partition, offsets } in by_topic.values().flatten() {
         partition.apply_retention(offsets.end);
     }

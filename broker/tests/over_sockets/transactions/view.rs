@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use pillion_broker::internal::{aborted_reads, log_ranges, losses, positions};
 use pillion_wire::frame::encode_request;
-use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, JoinGroupRequest};
+use pillion_wire::messages::{ApiVersionsRequest, FetchRequest};
 use pillion_wire::{Chunk, ErrorCode};
 use uuid::Uuid;
 
@@ -156,17 +156,13 @@ fn retention_frees_the_records_but_keeps_the_offset_on_which_consumers_rest() {
 }
 
 /// Writes a committed record and some aborted ones. Group `g` has read everything, and group `behind` nothing.
-fn leave_resting_group(directory: &Path, aborted_megabytes: usize, has_member: bool) {
+fn leave_resting_group(directory: &Path, aborted_megabytes: usize) {
     let broker = TestBroker::start(directory, &VIEW);
     let mut client = with_topic(&broker, &[]);
     transact(&mut client, &["committed"], true);
     transact(&mut client, &vec![&*"x".repeat(1_000_000); aborted_megabytes], false);
     assert_eq!(member::commit(&mut client, "g", "v", 0, 1), 0);
     assert_eq!(member::commit(&mut client, "behind", "v", 0, 0), 0);
-    if has_member {
-        let joined = client.call(&JoinGroupRequest { session_timeout_ms: 300_000, ..member::join_request("g", "") }, 3);
-        assert_eq!(member::sync(&mut client, "g", &joined, 3).error_code, 0);
-    }
     broker.stop();
 }
 
@@ -186,17 +182,36 @@ fn expire(directory: &Path, settings: &[(&str, &str)], start: i64) -> (i64, bool
 
 #[test]
 fn a_group_moves_past_aborted_records_that_are_too_large_to_keep() {
-    for has_member in [false, true] {
-        let directory = tempfile::tempdir().unwrap();
-        leave_resting_group(directory.path(), 5, has_member);
-        assert_eq!(expire(directory.path(), &VIEW[..3], 8), (8, has_member));
-    }
+    let directory = tempfile::tempdir().unwrap();
+    leave_resting_group(directory.path(), 5);
+    assert_eq!(expire(directory.path(), &VIEW[..3], 8), (8, true));
+}
+
+#[test]
+fn advancing_a_group_does_not_hide_its_loss_in_a_partition_without_a_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    leave_resting_group(directory.path(), 1);
+    let after_commit_ms = now_ms();
+    expire(directory.path(), &VIEW[..3], 1);
+    assert_eq!(expire(directory.path(), &SETTINGS, 4), (4, false));
+
+    let settings = [&VIEW[..], &[("declared.topics", "v:2"), ("log.retention.ms", "1")]].concat();
+    let broker = TestBroker::start(directory.path(), &settings);
+    let mut client = producer::coordinator(&broker);
+    // Only a group with a subscription is expected to read every partition.
+    member::join(&mut client, "g", 5);
+    let identity = producer::init(&mut client, ID, 5);
+    producer::write(&mut client, "v", 1, producer::batch_at(identity, 0, &["unread"], after_commit_ms), 12);
+    producer::end(&mut client, identity, true, 5);
+    let is_reported =
+        |loss: &losses::Loss| loss.group.as_deref() == Some("g") && loss.detail.contains("0 of partition 1");
+    eventually("the report", || losses::read(directory.path()).unwrap().iter().any(is_reported));
 }
 
 #[test]
 fn a_stopped_group_keeps_a_valid_offset_when_the_view_is_turned_off() {
     let directory = tempfile::tempdir().unwrap();
-    leave_resting_group(directory.path(), 1, false);
+    leave_resting_group(directory.path(), 1);
     assert_eq!(expire(directory.path(), &VIEW[..3], 1), (1, false));
     assert_eq!(expire(directory.path(), &SETTINGS, 4), (4, false));
 }

@@ -16,7 +16,7 @@ use super::super::modern::record::ModernRecord;
 use super::super::moment::Moment;
 use super::super::offsets::{TOPIC_BYTES, offset_bytes};
 use super::super::pending_offsets::{PENDING_TOPIC_BYTES, pending_bytes};
-use super::super::record::GroupRecord;
+use super::super::record::{CommittedOffset, GroupRecord};
 use super::GroupShard;
 use crate::accounting::Charge;
 use crate::coordinator::runtime::Growth;
@@ -26,13 +26,16 @@ impl GroupShard {
     /// the sender may not commit. Of a partition that is named again the last offset is committed, as Kafka does, and it
     /// alone is written: a record has the group's whole name in it. If the memory budget has no room, the offsets that
     /// need more memory get INVALID_COMMIT_OFFSET_SIZE and the others are committed.
-    pub(crate) fn commit(&mut self, group_id: &Arc<str>, commit: Commit, now: Moment, actions: &mut Vec<Action>) {
+    pub(crate) fn commit(&mut self, group_id: &Arc<str>, mut commit: Commit, now: Moment, actions: &mut Vec<Action>) {
+        for offset in &mut commit.offsets {
+            offset.committed.commit_timestamp_ms = now.wall_ms;
+        }
         let accepted = self.accept_commit(group_id, &commit, now);
         self.store_commit(group_id, commit, accepted, now, actions);
     }
 
     /// Commits those of `offsets` for which the group has none or a lower one, on the broker's own behalf and so whatever
-    /// its members are. A replaced offset keeps its metadata.
+    /// its members are. A replaced offset keeps its metadata and its times, from which the group's activity is judged.
     pub(crate) fn advance_offsets(
         &mut self,
         group_id: &Arc<str>,
@@ -43,8 +46,12 @@ impl GroupShard {
     ) {
         let exists = self.group(group_id).is_some_and(|group| !group.is_dead());
         offsets.retain_mut(|PartitionOffset { topic, partition, committed }| {
-            let Some(current) = self.offsets.get(group_id, topic, *partition) else { return exists };
-            committed.metadata = Arc::clone(&current.metadata);
+            let Some(current) = self.offsets.get(group_id, topic, *partition) else {
+                committed.commit_timestamp_ms = now.wall_ms;
+                return exists;
+            };
+            *committed =
+                CommittedOffset { offset: committed.offset, leader_epoch: committed.leader_epoch, ..current.clone() };
             // This commit would be later in the log than the consumer's own, and would undo it.
             let is_changing =
                 self.offsets.is_append_under_way(group_id) || self.offsets.is_pending(group_id, topic, *partition);
@@ -91,14 +98,12 @@ impl GroupShard {
                 continue;
             }
             results.push(ErrorCode::None);
-            let mut committed = offset.committed;
-            committed.commit_timestamp_ms = now.wall_ms;
             let place = places.entry((Arc::clone(&offset.topic), offset.partition));
             let record = GroupRecord::Offset {
                 group_id: Arc::clone(group_id),
                 topic: offset.topic,
                 partition: offset.partition,
-                committed: Some(committed),
+                committed: Some(offset.committed),
             };
             match place {
                 Entry::Vacant(place) => {

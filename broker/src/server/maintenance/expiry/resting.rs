@@ -14,51 +14,55 @@ use crate::state::BrokerState;
 use crate::state::group_offsets::Advance;
 use crate::storage::losses::LossKind;
 
-/// Advances the groups, and reports those whose consumers may reset nevertheless. Blocks.
-pub(super) fn advance_groups(broker: &BrokerState, by_topic: &BTreeMap<&str, Vec<Expiring<'_>>>) {
+/// The activity time at which every group counts as active.
+const ALL_GROUPS: i64 = 0;
+
+type ByTopic<'a> = BTreeMap<&'a str, Vec<Expiring<'a>>>;
+
+/// Advances the groups, and reports the active ones whose consumers may reset nevertheless. Blocks.
+pub(super) fn advance_groups(broker: &BrokerState, by_topic: &ByTopic<'_>, activity_ms: i64) -> Result<(), ErrorCode> {
     if by_topic.is_empty() {
-        return;
+        return Ok(());
     }
+    let advances = find_resting(broker, by_topic, ALL_GROUPS)?;
+    if advances.is_empty() {
+        return Ok(());
+    }
+    let active = find_resting(broker, by_topic, activity_ms)?;
+    // A commit that fails must not keep retention from freeing a full disk.
+    let remaining = broker.advance_offsets(&advances).and_then(|()| find_resting(broker, by_topic, activity_ms));
+    // A running consumer keeps its own position, which cannot pass hidden batches in the view.
+    let has_view = by_topic.values().flatten().any(|expiring| expiring.partition.has_view());
+    let at_risk = if has_view { active } else { remaining.unwrap_or(active) };
+    for advance in &at_risk {
+        report(broker, advance);
+    }
+    Ok(())
+}
+
+fn find_resting(broker: &BrokerState, by_topic: &ByTopic<'_>, activity_ms: i64) -> Result<Vec<Advance>, ErrorCode> {
     let mut advances = Vec::new();
-    let mut uncertain = Vec::new();
     for shard in broker.groups.shards() {
-        let mut search = || {
-            for group in shard.ask(|core, _| core.list())? {
-                let group = group.group_id;
-                // A subscription keeps its position in its database.
-                if group.starts_with(SUBSCRIPTION) {
-                    continue;
-                }
-                let has_members = shard.ask(|core, _| core.member_count(&group))? > 0;
-                // At time 0, every group counts as active.
-                for (topic, reading) in shard.ask(|core, _| core.readings(&group, 0))? {
-                    for expiring in by_topic.get(&*topic).into_iter().flatten() {
-                        let partition = expiring.partition.index();
-                        if reading.offsets.get(&partition).is_some_and(|offset| rests_in(expiring, *offset)) {
-                            let offset = expiring.offsets.end;
-                            advances.push(Advance {
-                                group: Arc::clone(&group),
-                                topic: Arc::clone(&topic),
-                                partition,
-                                offset,
-                            });
-                            // A member keeps its own position, which cannot pass hidden batches in the view.
-                            uncertain.push(has_members && expiring.partition.has_view());
-                        }
+        let groups = shard.ask(|core, _| core.list())?.into_iter().map(|group| group.group_id);
+        // A subscription keeps its position in its database.
+        for group in groups.filter(|group| !group.starts_with(SUBSCRIPTION)) {
+            for (topic, reading) in shard.ask(|core, _| core.readings(&group, activity_ms))? {
+                for expiring in by_topic.get(&*topic).into_iter().flatten() {
+                    let partition = expiring.partition.index();
+                    if reading.offsets.get(&partition).is_some_and(|offset| rests_in(expiring, *offset)) {
+                        let offset = expiring.offsets.end;
+                        advances.push(Advance {
+                            group: Arc::clone(&group),
+                            topic: Arc::clone(&topic),
+                            partition,
+                            offset,
+                        });
                     }
                 }
             }
-            Ok::<_, ErrorCode>(())
-        };
-        // The search for unread records has already reported a coordinator that cannot be read.
-        let _ = search();
-    }
-    let has_failed = broker.advance_offsets(&advances).is_err();
-    for (advance, is_uncertain) in advances.iter().zip(uncertain) {
-        if has_failed || is_uncertain {
-            report(broker, advance);
         }
     }
+    Ok(advances)
 }
 
 /// Whether only hidden batches expire from `offset` on. Without the view, offsets expire as in Kafka, except for one at the
@@ -71,8 +75,8 @@ fn rests_in(Expiring { partition, offsets }: &Expiring<'_>, offset: i64) -> bool
 
 fn report(broker: &BrokerState, Advance { group, topic, partition, offset }: &Advance) {
     let detail = format!(
-        "Only markers and aborted records expired at the group's position in partition {partition}, so nothing needs to be \
-         republished. If a consumer has skipped later records, reset the group to offset {offset}."
+        "Only markers and aborted records expired at the group's position, so nothing needs to be republished. If a consumer \
+         has skipped later records, reset partition {partition} of the group to offset {offset}, which delivers all of them again."
     );
     // A failure is logged. No record is lost, so retention continues.
     let _ = record(broker, LossKind::Unattended, topic, Some(group), &detail);
