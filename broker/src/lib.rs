@@ -63,7 +63,7 @@ pub mod internal {
     pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{
-        InFlight, Position, aborted_reads, failed_declarations, in_flight, log_ranges, positions,
+        InFlight, Position, aborted_reads, deleted_topic_ends, failed_declarations, in_flight, log_ranges, positions,
     };
     pub use crate::server::observer::visibility::DeniedTopics;
     pub use crate::server::start::log_start_warnings;
@@ -72,6 +72,11 @@ pub mod internal {
     pub mod losses {
         pub use crate::server::observer::losses::{directory, list, record_expired};
         pub use crate::storage::losses::{Loss, LossKind, dismiss, read};
+    }
+
+    /// The groups that belong to long-running services.
+    pub mod service_groups {
+        pub use crate::server::observer::service_groups::{ServiceGroup, is_deleted, read, store};
     }
 
     /// Consistent cuts of a running broker, and their restoration.

@@ -49,7 +49,7 @@ pub(crate) enum CommandError {
     WeakerSecurity(NodeId, String),
     #[error(
         "the leader waits for nodes {0:?}, which may have records that it lacks. Start them. If they are lost, run \
-         `pillion cluster elect` for the leader"
+         `pillion cluster elect NODE --unclean` for the leader"
     )]
     Recovering(Vec<NodeId>),
     #[error(

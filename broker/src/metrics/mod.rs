@@ -13,6 +13,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ pub(crate) struct Metrics {
     /// Request latencies, in the order of the dispatch table.
     pub(crate) requests: Vec<Histogram>,
     pub(crate) aborted_reads: aborted_reads::AbortedReads,
+    /// The ids of the latest deleted topics, each with the offset after each partition's last record.
+    pub(crate) deleted_topics: parking_lot::Mutex<VecDeque<(uuid::Uuid, Vec<i64>)>>,
     /// Bytes read from connections.
     pub(crate) received_bytes: Counter,
     /// Bytes written to connections, those sent from files among them.

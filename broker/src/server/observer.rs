@@ -6,6 +6,7 @@ mod listing;
 pub(crate) mod losses;
 mod observed;
 pub(crate) mod partitions;
+pub(crate) mod service_groups;
 mod share_groups;
 pub(crate) mod visibility;
 

@@ -20,6 +20,8 @@ pub(super) struct Leftovers(HashMap<String, Vec<PartitionDirectory>>);
 
 /// Deleted topics that are remembered before the checkpoint files are written early.
 const STALE_TOPICS_MAX: usize = 1_000;
+/// The number of deleted topics whose final offsets are kept for subscriptions.
+const REMEMBERED_TOPICS_MAX: usize = 64;
 
 /// Deleted topics that the checkpoint files may still list.
 #[derive(Default)]
@@ -73,7 +75,17 @@ impl BrokerState {
         let mut leftovers = self.topic_changes.lock();
         let topic = self.topics.by_name(name).ok_or(TopicChangeError::Unknown)?;
         self.catalogue.put_topics([(name.to_owned(), None)])?;
+        // The lock makes a subscription that has noticed the deletion wait for the entry.
+        let mut deleted = self.metrics.deleted_topics.lock();
+        let stable = Vec::from_iter(topic.partitions.iter().map(|it| it.offsets().last_stable_offset));
+        let ends = topic.partitions.iter().map(|it| it.consumable()).map(|it| it.end.max(it.start)).collect();
+        let is_online = topic.partitions.iter().all(|it| !it.is_offline());
         self.discard_topic(&mut leftovers, &topic);
+        // Records after the last stable offset may be committed although nobody can read them any more.
+        if is_online && topic.partitions.iter().map(|it| it.offsets().log_end_offset).eq(stable) {
+            deleted.truncate(REMEMBERED_TOPICS_MAX - 1);
+            deleted.push_front((topic.id, ends));
+        }
         Ok(())
     }
 

@@ -18,6 +18,9 @@ use super::disk::{Disk, Entry, RealDisk};
 use super::names::REPLICA_SET;
 use crate::clock::now_ms;
 
+/// The prefix of the groups to which subscriptions commit without joining them.
+pub(crate) const SUBSCRIPTION: &str = "pillion-subscription-";
+
 const LOSS: &str = "pillion-loss-";
 const SUSPECTED: &str = "pillion-suspected-loss-";
 const VERSION: u32 = 1;
@@ -120,6 +123,17 @@ pub(crate) fn read_on(disk: &dyn Disk, root: &Path) -> io::Result<Vec<Loss>> {
 pub(crate) fn record(disk: &dyn Disk, root: &Path, subject: Subject, detail: &str) -> io::Result<()> {
     tracing::error!(topic = subject.topic, group = subject.group, "{detail}");
     store(disk, root, LOSS, subject, None, detail)
+}
+
+/// Removes the entries that concern nobody once their group has been deleted. An entry stays if the group had members.
+pub(crate) fn forget_groups(disk: &dyn Disk, root: &Path, is_deleted: impl Fn(&str) -> bool) -> io::Result<()> {
+    for Loss { id, kind, group, .. } in read_on(disk, root)? {
+        if group.is_some_and(|it| is_deleted(&it) && (kind == LossKind::Unattended || it.starts_with(SUBSCRIPTION))) {
+            disk.remove(&root.join(format!("{LOSS}{id}")))?;
+            disk.sync_directory(root)?;
+        }
+    }
+    Ok(())
 }
 
 /// Records damage: as a loss on a single node, and for [`settle`] on a member of a replica set.

@@ -17,6 +17,7 @@ use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
+use crate::storage::losses;
 
 /// Asks each group's shard, and answers when all have.
 pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
@@ -25,8 +26,15 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
     let group_ids: Vec<Arc<str>> = group_ids.into_iter().filter(|group_id| seen.insert(Arc::clone(group_id))).collect();
     let access = call.access();
     let responder = call.responder;
-    let gathering = Arc::new(Gathering::new(group_ids.len(), move |results| {
-        responder.answer(&DeleteGroupsResponse { throttle_time_ms: 0, results });
+    let broker = Arc::downgrade(&call.broker);
+    let runtime = tokio::runtime::Handle::current();
+    let gathering = Arc::new(Gathering::new(group_ids.len(), move |results: Vec<DeletableGroupResult>| {
+        runtime.spawn_blocking(move || {
+            if let Some(broker) = broker.upgrade() {
+                forget_losses(&broker, &results);
+            }
+            responder.answer(&DeleteGroupsResponse { throttle_time_ms: 0, results });
+        });
     }));
     for (position, group_id) in group_ids.into_iter().enumerate() {
         let (gathering, named) = (Arc::clone(&gathering), Arc::clone(&group_id));
@@ -44,6 +52,14 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
         }
     }
     Flow::Done
+}
+
+/// Ends the warnings about records that the deleted groups had not read. Blocks.
+fn forget_losses(broker: &BrokerState, results: &[DeletableGroupResult]) {
+    let is_deleted = |group: &str| results.iter().any(|it| it.error_code == 0 && it.group_id == group);
+    if let Err(error) = losses::forget_groups(broker.partitions.disk(), broker.data_directory(), is_deleted) {
+        tracing::warn!(%error, "cannot remove the losses of deleted groups, so they stay on the list of problems");
+    }
 }
 
 /// A share group is deleted in two steps: the state of its partitions, then the group.

@@ -17,10 +17,7 @@ use crate::metadata::catalogue::TopicsSnapshot;
 use crate::partition::scan::has_records;
 use crate::partition::{Isolation, Partition};
 use crate::state::BrokerState;
-use crate::storage::losses::{self, LossKind, Subject};
-
-/// The prefix of the groups to which subscriptions commit without joining them.
-const SUBSCRIPTION: &str = "pillion-subscription-";
+use crate::storage::losses::{self, LossKind, SUBSCRIPTION, Subject};
 
 struct Expiring<'a> {
     partition: &'a Partition,

@@ -83,7 +83,7 @@ pub(super) fn waiting(view: &View, restore_advice: Option<String>) {
         tracing::warn!(
             nodes = ?Vec::from_iter(&view.waiting_for),
             "the replica set waits for members that may have acknowledged records which the others lack. Start those that \
-             are down, and check the disks of all. Only if they are lost, run `pillion cluster elect`"
+             are down, and check the disks of all. Only if they are lost, run `pillion cluster elect NODE --unclean`"
         );
     }
 }
