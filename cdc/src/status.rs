@@ -13,6 +13,7 @@ use crate::progress::headers::ProgressHeaders;
 use crate::progress::{Progress, Reached};
 
 pub(crate) mod contexts;
+pub(crate) mod destinations;
 mod flow;
 mod gap;
 mod lineage;
@@ -132,6 +133,7 @@ struct Shared {
     unexpanded_payloads: AtomicU64,
     unreadable_contexts: Mutex<contexts::UnreadableContexts>,
     moved_keys: Mutex<Vec<moved_keys::MovedKeys>>,
+    destinations: Mutex<destinations::Destinations>,
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,

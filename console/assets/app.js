@@ -23,7 +23,7 @@ const main = document.getElementById("view");
 const [ready, lost, keys, lookup] = ["ready", "lost", "keys", "lookup"].map((id) => document.getElementById(id));
 
 // What the first answer says of what may be done here.
-export const settings = { allowWrites: false, traceUrl: null, hasTraces: false, user: null };
+export const settings = { allowWrites: false, allowEventActions: false, traceUrl: null, hasTraces: false, user: null };
 
 function find([name = "", ...rest], query) {
   const one = rest[0];
@@ -89,7 +89,8 @@ function route() {
   if (settings.user && ["overview", "topics", "groups"].includes(name)) main.append(h("p", { class: "soft" }, "Only the topics and groups that the ACLs let you describe are shown."));
   main.dataset.state = "loading";
   window.scrollTo(0, 0);
-  tick();
+  // A link may name a section, which has its place only after the first update.
+  tick().then(() => view === found && document.getElementById(new URLSearchParams(query).get("show"))?.scrollIntoView());
 }
 
 // The reason why a response of the current update is incomplete.
@@ -194,7 +195,7 @@ if (redirected) {
 }
 
 fetchJson("api/overview").then((seen) => {
-  Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces, user: seen.user });
+  Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions, hasTraces: seen.hasTraces, user: seen.user });
   showNavigation(seen);
   if (seen.user) showUser(seen.user);
 }, () => {}).finally(route);

@@ -1,12 +1,14 @@
 // Connectors: a list, and one of them with its slot, its tables, its lag over time and its dead letters.
 
 import { Chart, rates } from "./chart.js";
+import { withCode } from "./command.js";
 import { deadLetters } from "./deadletters.js";
 import { button, openForm, readOnly } from "./dialog.js";
-import { Table, Tiles, breakable, facts, h, heading, link, nameLink, notices, setChildren, setText } from "./dom.js";
+import { Table, Tiles, breakable, facts, h, heading, link, nameLink, setChildren, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
 import { Refusal, fetchJson, post, refresh } from "./server.js";
+import { scheduledEvents } from "./timers.js";
 
 const ASK_AGAIN = 10_000;
 const TABLES_SHOWN = 500;
@@ -28,13 +30,13 @@ export function connector(name, settings) {
   const [notice, parts] = [h("p", { class: "notice bad", hidden: true }), h("div", { class: "columns" })];
   const letters = deadLetters({ connector: name }, settings);
   const captured = capturedTables(name);
-  const scheduled = scheduledEvents();
+  const scheduled = scheduledEvents(name, settings);
   const pause = button("Pause", () => openPauseForm(name));
   const resume = button("Resume", () => openResumeForm(name), "main");
   pause.hidden = resume.hidden = true;
   const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : readOnly();
   const element = h("div", {}, heading(name, { parent: link("Connectors", "connectors"), actions }), notice, tiles.element,
-    captured.element, charts, scheduled.element, parts, h("h2", {}, "Dead letters"), letters.element);
+    captured.element, charts, parts, h("h2", { id: "letters" }, "Dead letters"), letters.element, scheduled.element);
   const own = [];
   let [health, asked] = [null, -Infinity];
 
@@ -52,7 +54,7 @@ export function connector(name, settings) {
     const problem = isSuspended ? `Paused since ${time(seen.suspendedSinceMs)}. New events wait in PostgreSQL until the connector is resumed.` : failure;
     notice.classList.toggle("bad", !isSuspended);
     notice.hidden = !problem;
-    setText(notice, problem ?? "");
+    setChildren(notice, withCode(problem ?? ""));
     tiles.set("State", state, seen.paused ? several(seen.paused.attempts, "failed attempt") : "", kind);
     tiles.set("Published", count(seen.published), `in ${several(seen.transactions, "transaction")}`);
     // A connector that is not streaming receives nothing, so it cannot know the age of the oldest unpublished row.
@@ -61,7 +63,6 @@ export function connector(name, settings) {
     tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
     tiles.set("Dead letters", count(seen.openDeadLetters), seen.skipped ? `open; ${count(seen.skipped)} skipped` : "open", seen.openDeadLetters ? "warn" : "");
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
-    scheduled.update(seen.schedule);
     own.push({ atMs: Date.now(), ...seen });
     if (own.length > 900) own.shift();
     const before = samples.filter((sample) => name in sample.connectors && sample.atMs < own[0].atMs);
@@ -69,6 +70,7 @@ export function connector(name, settings) {
     published.update(rates(live, (sample) => sample.published));
     lag.update(live.map((sample) => [sample.atMs, sample.lagBytes]));
     kept.update(live.map((sample) => [sample.atMs, sample.retainedBytes]));
+    await scheduled.update(seen.schedule);
     if (seen.capture === "tables") await captured.update();
     if (performance.now() - asked > ASK_AGAIN) {
       // It asks Postgres and the brokers anew, which is not done for each look.
@@ -80,21 +82,6 @@ export function connector(name, settings) {
     }
   }
   return { title: name, element, update, every: 2_000 };
-}
-
-function scheduledEvents() {
-  const [tiles, problems] = [new Tiles(["Waiting", "Released", "Overdue by", "Rejected"]), h("div")];
-  const element = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Scheduled events"), problems, tiles.element);
-  function update(schedule) {
-    element.hidden = !schedule;
-    if (!schedule) return;
-    setChildren(problems, notices(schedule.problems));
-    tiles.set("Waiting", count(schedule.waiting), schedule.waiting >= 1_000 ? "estimated" : "");
-    tiles.set("Released", count(schedule.released), "since startup");
-    tiles.set("Overdue by", duration(schedule.overdueSeconds || null));
-    tiles.set("Rejected", count(schedule.failed), "by the outbox", schedule.failed ? "bad" : "");
-  }
-  return { element, update };
 }
 
 function capturedTables(connector) {
@@ -159,10 +146,10 @@ function sections(seen) {
     ])
     : health.slot
     ? facts([
-      ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? "lost; run pillion doctor for the recovery steps" : health.slot.walStatus],
+      ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? withCode("lost; run `pillion doctor` for the recovery steps") : health.slot.walStatus],
       ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(health.slot.retainedBytes)}, ${limit(health.slot)}`],
     ])
-    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. ${seen.capture === "tables" ? "Run pillion doctor for the fix." : "Run pillion outbox init."}`);
+    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. `, withCode("Run `pillion doctor` for the fix."));
   const tables = health.tables.length
     ? facts(health.tables.map((table) => [table.name, `${table.rows == null ? "no row estimate yet" : `about ${several(table.rows, "row")}`}, ${bytes(table.bytes)}`]))
     : h("p", { class: "empty" }, "None of the outbox tables exists.");

@@ -1,7 +1,8 @@
 // The dead letters of a connector or a share group, with forms to replay and dismiss them.
 
+import { command, quoted } from "./command.js";
 import { button, field, openForm, readOnly } from "./dialog.js";
-import { Table, h, heading, link, setText, tag } from "./dom.js";
+import { Table, h, heading, link, setChildren, setText, tag } from "./dom.js";
 import { count, time } from "./format.js";
 import { fetchJson, post } from "./server.js";
 
@@ -21,7 +22,7 @@ export function deadLetters(scope, settings) {
     { title: "Key", class: "mono", node: (one) => link(one.key || "(none)", "topic", topic, "message", String(one.partition), String(one.offset)) },
     { title: "From", class: "nowrap optional", text: (one) => (one.group ? `${one.origin} (${one.group})` : one.origin) },
     { title: "Reason", text: (one) => one.reason },
-    { title: "", class: "nowrap", node: (one) => (one.state === "replayed" ? null : settings.allowWrites ? actions(one) : readOnly()) },
+    { title: "", class: "nowrap", node: (one) => (one.state === "replayed" ? null : settings.allowEventActions ? actions(one) : readOnly()) },
   ], { key: (one) => `${one.partition}:${one.offset} ${one.letter} ${one.state}`, label: "Dead letters", empty: "" });
   const element = h("div", { class: "letters" }, table.element, h("div", { class: "more" }, total, status));
   const send = (action, { partition, offset, letter }, correction) => post(`api/dead-letters/${action}`, { ...scope, partition, offset, letter, correction });
@@ -56,9 +57,9 @@ export function deadLetters(scope, settings) {
   async function update() {
     const seen = await fetchJson("api/dead-letters", scope);
     topic = seen.topic;
-    const more = seen.total > seen.letters.length ? ` Showing ${seen.letters.length}; pillion dead-letter list shows all.` : "";
-    setText(total, seen.total ? seen.warning ?? `${count(seen.open)} of ${count(seen.total)} open.${more}` : "");
-    if (seen.others) total.append(" ", link(`Letters of other connectors: ${count(seen.others)}`, "topic", topic, "dead-letters"));
+    const more = seen.total > seen.letters.length ? [` Showing ${seen.letters.length}. For all, run `, command(`pillion dead-letter list --topic=${quoted(topic)}`)] : [];
+    const others = seen.others ? [" ", link(`Letters of other connectors: ${count(seen.others)}`, "topic", topic, "dead-letters")] : [];
+    setChildren(total, [seen.total ? seen.warning ?? `${count(seen.open)} of ${count(seen.total)} open.` : "", ...more, ...others]);
     table.update(seen.letters, seen.others ? "This connector has no dead letters." : `There are no dead letters in ${topic}.`);
   }
   return { element, update: () => update().catch((error) => table.update([], `The dead letters cannot be read: ${error.message}`)) };

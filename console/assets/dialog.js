@@ -1,4 +1,4 @@
-// Modal forms for the changes that ui.allow.writes permits.
+// Modal forms for the changes that the settings permit.
 
 import { h, setText } from "./dom.js";
 

@@ -23,10 +23,32 @@ export function setText(element, text) {
 
 // Keeps the old children while their text is the same, so that a selection or the focus survives an update.
 export function setChildren(element, children) {
-  if (element.textContent !== children.map((child) => child.textContent).join("")) element.replaceChildren(...children);
+  if (element.textContent !== children.map((child) => child.textContent ?? child).join("")) element.replaceChildren(...children);
 }
 
-export const notices = (problems) => problems.map((text) => h("p", { class: "notice bad" }, text[0].toUpperCase() + text.slice(1)));
+export const isSelected = (element) => !getSelection().isCollapsed && getSelection().containsNode(element, true);
+
+// Returns a function that shows items in `parent`, and keeps the element of each item's `key`.
+// `create(item)` returns { element, update(item) }.
+export function keyedList(parent, create) {
+  let views = new Map();
+  return (items) => {
+    views = new Map(items.map((item) => [item.key, views.get(item.key) ?? create(item)]));
+    arrange(parent, [...views.values()].map((view) => view.element));
+    for (const item of items) views.get(item.key).update(item);
+  };
+}
+
+// Moving an element would end a selection in it, so the others move around it.
+function arrange(parent, elements) {
+  const wanted = new Set(elements);
+  for (const child of [...parent.children]) if (!wanted.has(child)) child.remove();
+  let place = parent.firstChild;
+  for (const element of elements) {
+    if (element === place || (element.parentNode === parent && isSelected(element))) place = element.nextSibling;
+    else parent.insertBefore(element, place);
+  }
+}
 
 export const href = (...path) => "#/" + path.map(encodeURIComponent).join("/");
 
@@ -83,9 +105,8 @@ export class Table {
   update(rows, empty) {
     this.frame.hidden = rows.length === 0;
     this.empty.hidden = rows.length > 0;
-    if (empty) this.empty.replaceChildren(...[empty].flat());
+    if (empty) setChildren(this.empty, [empty].flat());
     const kept = new Map();
-    let place = this.body.firstChild;
     for (const row of rows) {
       const key = this.key(row);
       const known = this.rows.get(key) ?? this.make(row);
@@ -96,16 +117,8 @@ export class Table {
         if (text) setText(cell, text(row) ?? "–");
         if (update) update(cell, row);
       });
-      for (const element of [known.element, known.details].filter(Boolean)) {
-        if (element === place) place = place.nextSibling;
-        else this.body.insertBefore(element, place);
-      }
     }
-    for (const [key, known] of this.rows) {
-      if (kept.get(key) === known) continue;
-      known.element.remove();
-      known.details?.remove();
-    }
+    arrange(this.body, [...kept.values()].flatMap((known) => [known.element, known.details]).filter(Boolean));
     this.rows = kept;
   }
 

@@ -86,3 +86,7 @@ export function stateOf({ state, isPolling, paused, suspendedSinceMs, staleTable
   if (state === "streaming" && staleTables > 0) return [several(staleTables, "stale table"), "warn"];
   return isPolling && state === "streaming" ? ["polling", "good"] : states[state] ?? [state, ""];
 }
+
+const subscriptionTones = { delivering: "good", starting: "warn", full: "warn", degraded: "warn", waiting: "bad", paused: "bad" };
+
+export const subscriptionState = ({ state }) => [state === "paused" ? "failed, retrying" : state, subscriptionTones[state]];

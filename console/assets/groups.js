@@ -1,6 +1,7 @@
 // Consumer groups and share groups: a list, and one of them with lag over time, partitions and members.
 
 import { Chart } from "./chart.js";
+import { command, quoted } from "./command.js";
 import { button, readOnly } from "./dialog.js";
 import { Table, Tiles, h, heading, href, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several } from "./format.js";
@@ -49,7 +50,7 @@ export function groups(query, settings) {
     const mine = ++asked;
     const seen = await fetchJson("api/groups", { search: search.value, skip, limit: PAGE });
     if (mine !== asked) return;
-    const none = search.value ? `No group matches “${search.value}”.` : settings.user ? "There is no group that you may describe." : ["There are no consumer groups yet. A group is created when a consumer joins it: ", h("code", {}, "pillion consume TOPIC --group shop")];
+    const none = search.value ? `No group matches “${search.value}”.` : settings.user ? "There is no group that you may describe." : ["There are no consumer groups yet. A group is created when a consumer joins it. See ", h("code", {}, "pillion consume --help")];
     table.update(seen.groups, none);
     setText(total, several(seen.total, "group"));
     more.update(skip, seen.groups.length, seen.total);
@@ -91,7 +92,7 @@ export function group(name, settings) {
   reset.disabled = true;
   const subscription = name.match(/^pillion-subscription-(.+)/)?.[1];
   reset.hidden = Boolean(subscription);
-  const note = subscription && h("p", { class: "notice" }, "This group shows a subscription's lag and never has members. To move its offsets, run ", h("code", {}, `pillion subscription reset ${subscription}`), ".");
+  const note = subscription && h("p", { class: "notice" }, "This group shows a subscription's lag and never has members. To preview a move of its offsets, run ", command(`pillion subscription reset ${quoted(subscription)} --all-topics --to start`));
   const [warning, share] = [h("p", { class: "notice", hidden: true }), shareGroup(name)];
   const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), note, warning, tiles.element, share.deliveries, h("div", { class: "charts" }, chart.element),
     h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element, share.settings);

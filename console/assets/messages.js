@@ -1,5 +1,6 @@
 // Records of a topic: searched, followed, shown whole, and, where it is allowed, produced.
 
+import { operand } from "./command.js";
 import { Table, facts, h, heading, link, setText, tag } from "./dom.js";
 import { bytes, count, several, time } from "./format.js";
 import { show, short } from "./payload.js";
@@ -87,7 +88,7 @@ export function messages(name, query, settings) {
 
 function emptiness(wanted, name) {
   if (wanted.from === "time" || wanted.from === "offset") return "There are no messages from this position on.";
-  return ["The topic has no committed messages. Produce one with ", h("code", {}, `echo hello | pillion produce ${name}`)];
+  return ["The topic has no committed messages. Produce one with ", h("code", {}, `echo hello | pillion produce ${operand(name)}`)];
 }
 
 function form(query) {

@@ -1,10 +1,11 @@
-// Everything at a glance: rates of now, the last hour, groups and connectors that are behind.
+// Everything at a glance: the problems, the flow of events, the current rates and the last hour.
 
 import { Chart, rates } from "./chart.js";
 import { Table, Tiles, h, heading, leaderLink, link, nameLink, setChildren, tag } from "./dom.js";
+import { flowPicture } from "./flow.js";
 import { between, bytes, count, duration, quantile, rate, several, stateOf } from "./format.js";
 import { isAbandoned } from "./groups.js";
-import { showProblems } from "./problems.js";
+import { problemList } from "./problems.js";
 import { fetchJson } from "./server.js";
 import { subscriptionTable } from "./subscriptions.js";
 
@@ -12,7 +13,8 @@ const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Dis
 
 export function overview() {
   const tiles = new Tiles(titles);
-  const problems = h("section", { "aria-label": "Problems" });
+  const problems = problemList();
+  const flow = flowPicture();
   const notices = h("div");
   const records = new Chart("Records in", ["Records/s"], rate);
   const traffic = new Chart("Throughput", ["In", "Out"], (value) => (value == null ? "–" : `${bytes(value)}/s`), 1024);
@@ -29,7 +31,7 @@ export function overview() {
   const backups = new Tiles(["Last backup", "Backup size", "WAL kept for restore"]);
   const backedUp = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Backups"), backups.element);
   const walHeading = h("div", {}, wal.element);
-  const element = h("div", {}, heading("Overview"), problems, notices, tiles.element,
+  const element = h("div", {}, heading("Overview"), problems.element, notices, flow.element, tiles.element,
     h("div", { class: "charts pairs" }, records.element, traffic.element, behind.element, walHeading),
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Consumer groups by lag"), groups.element),
@@ -43,7 +45,8 @@ export function overview() {
       samples = await fetchJson("api/history");
       sampled = Date.now();
     }
-    showProblems(problems, seen);
+    problems.update(seen);
+    flow.update(seen);
     notices.replaceChildren(...starting(seen), ...following(seen));
     show(tiles, seen, before ?? earlier(seen, samples));
     before = seen;
@@ -97,7 +100,7 @@ export function connectorTable() {
     { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
     { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
     { title: "Dead letters", class: "number", text: (one) => count(one.openDeadLetters) },
-  ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --postgres URL --auto-init"), " starts one for an outbox; add ", h("code", {}, "--capture tables --table NAME"), " to capture an ordinary table."] });
+  ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --help"), " shows how to start one."] });
 }
 
 function sampleOf({ nowMs, broker, connectors, process }) {

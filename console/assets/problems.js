@@ -1,27 +1,75 @@
-// The process's list of problems. The server decides what is wrong, so this file knows no code.
+// The process's list of problems, folded by kind. The server decides what is wrong, so this file knows no code.
 
+import { capitalized, withCode } from "./command.js";
 import { button, openForm } from "./dialog.js";
-import { h, link, setChildren, tag } from "./dom.js";
+import { h, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
+import { several } from "./format.js";
 import { post, refresh } from "./server.js";
 
 const VIEWS = new Set(["connector", "subscription", "group"]);
+// More kinds would push the flow off the first screen.
+const KINDS_SHOWN = 4;
 
-export function showProblems(element, { problems, settings, user }) {
-  const mayDismiss = settings.allowWrites && (!user || user.isAdministrator);
-  setChildren(element, problems.length ? problems.map((problem) => notice(problem, mayDismiss)) : [h("p", { class: "notice fine" }, "No problems.")]);
+const subjectText = ({ kind, name }) => (name == null ? kind : `${kind} ${name}`);
+
+export function problemList() {
+  const folds = h("div");
+  const none = h("p", { class: "notice fine", hidden: true }, "No problems.");
+  const more = button("", () => element.classList.add("all"), "quiet");
+  more.hidden = true;
+  const element = h("section", { class: "problems", "aria-label": "Problems" }, none, folds, more);
+  const show = keyedList(folds, fold);
+
+  function update({ problems, settings, user }) {
+    const mayDismiss = settings.allowWrites && (!user || user.isAdministrator);
+    const byKind = Map.groupBy(problems, (one) => `${one.severity} ${one.code}`);
+    const kinds = [...byKind].map(([key, members], index) => ({ key, members, mayDismiss, isAlone: problems.length === 1, isExtra: index >= KINDS_SHOWN }));
+    show(kinds);
+    const extra = kinds.slice(KINDS_SHOWN).flatMap((kind) => kind.members);
+    const critical = extra.filter((one) => one.severity === "critical").length;
+    none.hidden = problems.length > 0;
+    more.hidden = extra.length === 0;
+    setText(more, `Show ${several(extra.length, "more problem")}${critical ? ` (${critical} critical)` : ""}`);
+  }
+  return { element, update };
 }
 
-function notice({ code, severity, subject: { kind, name }, summary, detail, fix, lossId }, mayDismiss) {
+function fold({ members: [{ code, severity, summary }], mayDismiss }) {
   const tone = severity === "critical" ? "bad" : "warn";
-  const subject = capitalized(name == null ? kind : `${kind} ${name}`);
-  return h("div", { class: `notice problem ${tone}`, "data-code": code },
-    h("p", {}, tag(severity, tone), " ", h("b", {}, name != null && VIEWS.has(kind) ? link(subject, kind, name) : subject, `: ${summary}`), " ", h("small", {}, code)),
-    h("p", {}, "Cause: ", detail),
-    h("p", {}, "Fix: ", fix.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part))),
-    lossId != null && mayDismiss && button("Dismiss", () => dismiss(lossId)));
+  const title = h("b");
+  const subjects = h("span", { class: "soft" });
+  const body = h("div");
+  const element = h("details", { class: `notice problem ${tone}`, "data-code": code }, h("summary", {}, tag(severity, tone), title, subjects), body, h("small", { class: "soft" }, code));
+  const show = keyedList(body, (problem) => entry(problem, mayDismiss));
+  let isTouched = false;
+  element.addEventListener("click", () => { isTouched = true; });
+
+  function update({ members, isAlone, isExtra }) {
+    if (!isTouched && !isSelected(element)) element.open = isAlone;
+    element.classList.toggle("extra", isExtra);
+    setText(title, capitalized(summary) + (members.length > 1 ? ` (${members.length})` : ""));
+    const bySubject = Map.groupBy(members, (one) => subjectText(one.subject));
+    setText(subjects, [...bySubject.keys()].join(", "));
+    show([...bySubject].flatMap(([subject, own]) => own.map((one, index) => ({ ...one, key: one.lossId ?? `${index} ${subject}` }))));
+  }
+  return { element, update };
 }
 
-const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+function entry({ subject, lossId }, mayDismiss) {
+  const name = capitalized(subjectText(subject));
+  const cause = h("p");
+  const fix = h("p");
+  const element = h("article", {}, h("b", {}, subject.name != null && VIEWS.has(subject.kind) ? link(name, subject.kind, subject.name) : name),
+    cause, fix, lossId != null && mayDismiss && button("Dismiss", () => dismiss(lossId)));
+
+  function update(problem) {
+    // A cause may contain an age, which changes while the user is copying it.
+    if (cause.firstChild && isSelected(element)) return;
+    setChildren(cause, ["Cause: ", ...withCode(problem.detail)]);
+    setChildren(fix, ["Fix: ", ...withCode(problem.fix)]);
+  }
+  return { element, update };
+}
 
 function dismiss(id) {
   openForm({

@@ -30,7 +30,7 @@ export function replicas() {
     set = replicaSet;
     setChildren(actions, leaderHost ? [leaderLink(leaderHost, `Open the leader's console on ${leaderHost}`)] : []);
     tiles.element.hidden = !set;
-    if (!set) return members.update([], "This process is not a member of a replica set. See pillion cluster --help.");
+    if (!set) return members.update([], ["This process is not a member of a replica set. See ", h("code", {}, "pillion cluster --help")]);
     const blocked = set.commitsBlocked && "Commits are blocked until a silent in-sync member returns or can be removed from the in-sync set.";
     const waiting = set.waitingFor.length > 0 && `Waiting for nodes ${set.waitingFor.join(", ")}, which may have acknowledged records that the others lack.`;
     const weaker = set.members.filter((one) => one.missingSecuritySettings.length > 0)

@@ -28,7 +28,7 @@ const tags = (of) => (cell, row) => {
 const stateOf = ({ state, isParked }) => [[state, kinds[state] ?? ""], [isParked && "stuck", "bad"]];
 
 const unset = () => ["This view shows the sagas of a service that serves GET /sagas and GET /orders/{id}, like the order service in examples/saga. Set its address with ",
-  h("code", {}, "pillion run --set ui.sagas.url=URL")];
+  h("code", {}, "ui.sagas.url")];
 
 export function sagas(query, settings) {
   const state = Object.hasOwn(lists, query.get("state") ?? "") ? query.get("state") : "running";

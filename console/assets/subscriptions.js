@@ -1,18 +1,18 @@
-// Subscriptions: a list, and one of them with its failing events.
+// Subscriptions: a list, and one of them with its failing and pending events.
 
+import { command, notices, operand } from "./command.js";
 import { button, openForm, readOnly } from "./dialog.js";
-import { Table, Tiles, facts, h, heading, link, notices, setChildren, setText, tag } from "./dom.js";
-import { count, duration, several } from "./format.js";
+import { Table, Tiles, breakable, facts, h, heading, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
+import { count, duration, several, subscriptionState } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
+import { keyLink, waitingList } from "./waiting.js";
 
-const kinds = { delivering: "good", starting: "warn", full: "warn", degraded: "warn", waiting: "bad", paused: "bad" };
-const stateText = ({ state }) => (state === "paused" ? "failed, retrying" : state);
 const age = (ms) => (ms == null ? "–" : duration(ms / 1000));
 
 export function subscriptionTable() {
   return new Table([
     { title: "Subscription", node: (one) => link(one.name, "subscription", one.name) },
-    { title: "State", class: "words", update: (cell, one) => setChildren(cell, [tag(stateText(one), kinds[one.state])]) },
+    { title: "State", class: "words", update: (cell, one) => setChildren(cell, [tag(...subscriptionState(one))]) },
     { title: "Delivered", class: "number optional", text: (one) => count(one.delivered) },
     { title: "Pending", class: "number", text: (one) => count(one.pending) },
     { title: "Failing", class: "number", text: (one) => count(one.failing) },
@@ -26,20 +26,24 @@ export function subscriptions() {
   return { title: "Subscriptions", element: h("div", {}, heading("Subscriptions"), table.element), update, every: 2_000 };
 }
 
-export function subscription(name, { allowWrites }) {
+export function subscription(name, { allowEventActions }) {
   const tiles = new Tiles(["State", "Delivered", "Pending", "Failing"]);
   const [problems, source, more] = [h("div"), h("div", { class: "card" }), h("p", { class: "more" })];
   const send = async (action, seq) => {
     const changed = await post(`api/subscription/${action}`, { name, seq });
+    pending.read();
     refresh();
     if (changed.count === 0) return "Nothing was changed: already taken, handled or discarded.";
   };
-  const failing = eventTable("Failing events", "No event is failing.", allowWrites && send);
-  const oldest = eventTable("Oldest event", "No event is pending.", allowWrites && send);
+  const failing = h("ol", { class: "story", "aria-label": "Failing events" });
+  const showFailing = keyedList(failing, (item) => failingEvent(item.event, allowEventActions && send));
+  const none = h("p", { class: "empty" });
+  const table = pendingTable(allowEventActions && send);
+  const pending = waitingList({ path: "api/subscription/events", name, table, order: "oldest", empty: "No event is pending." });
   const retryAll = button("Retry all", () => openRetryForm(send));
   retryAll.hidden = true;
-  const events = h("div", { class: "events spaced", hidden: true }, h("h2", {}, "Failing events"), failing.element, more, h("h2", {}, "Oldest event"), oldest.element);
-  const element = h("div", {}, heading(name, { parent: link("Subscriptions", "subscriptions"), actions: allowWrites ? retryAll : readOnly() }),
+  const events = h("div", { class: "events spaced", hidden: true }, h("h2", {}, "Failing events"), failing, none, more, h("h2", { id: "pending" }, "Pending events"), pending.element);
+  const element = h("div", {}, heading(name, { parent: link("Subscriptions", "subscriptions"), actions: allowEventActions ? retryAll : readOnly() }),
     problems, tiles.element, events, h("h2", {}, "Delivery"), source);
 
   async function update() {
@@ -52,7 +56,8 @@ export function subscription(name, { allowWrites }) {
       !seen.failingEvents && "Seeing the events requires the Alter permission on the cluster.",
     ];
     setChildren(problems, [...notices(seen.problems), ...notes.filter(Boolean).map((note) => h("p", { class: "notice" }, note))]);
-    tiles.set("State", stateText(seen), "", kinds[seen.state]);
+    const [state, tone] = subscriptionState(seen);
+    tiles.set("State", state, "", tone);
     tiles.set("Delivered", count(seen.delivered), `${several(seen.duplicates, "duplicate")} skipped`);
     tiles.set("Pending", count(seen.pending), `limit ${count(seen.pendingMax)}`);
     tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");
@@ -61,31 +66,55 @@ export function subscription(name, { allowWrites }) {
     const listed = seen.failingEvents ?? [];
     events.hidden = !seen.failingEvents || seen.pending == null;
     retryAll.hidden = listed.length === 0;
-    const none = seen.hasDeniedTopics && "There is none that you may see.";
-    failing.update(listed, none);
-    oldest.update(seen.oldest ? [seen.oldest] : [], none);
+    none.hidden = listed.length > 0;
+    setText(none, seen.hasDeniedTopics ? "There is none that you may see." : "No event is failing.");
+    showFailing(listed.map((event) => ({ key: event.seq, event })));
     more.hidden = seen.failing <= listed.length;
-    setText(more, `Showing the ${listed.length} with the longest backlogs. For more, run: pillion subscription failing ${name}`);
+    setChildren(more, [`Showing the ${listed.length} with the longest backlogs. For more, run `, command(`pillion subscription failing ${operand(name)}`)]);
+    if (!events.hidden) await pending.update(`${seen.pending} ${seen.failing}`);
   }
   return { title: name, element, update, every: 2_000 };
 }
 
+const recordLink = ({ topic, partition, offset }) => link(`${topic}, partition ${partition}, offset ${offset}`, "topic", topic, "message", partition, offset);
+
 const eventFacts = (event) => facts([
   ["Key", event.key], ["Type", event.type], ["ID", event.id], ["Seq", String(event.seq)],
-  ["Record", link(`${event.topic}, partition ${event.partition}, offset ${event.offset}`, "topic", event.topic, "message", event.partition, event.offset)],
+  ["Record", recordLink(event)],
 ]);
 
-function eventTable(label, empty, send) {
+const actions = (event, send) => send && h("div", { class: "actions" },
+  event.attempts > 0 && button("Retry", () => openRetryForm(send, event)), button("Discard", () => openDiscardForm(send, event)));
+
+function failingEvent(first, send) {
+  const progress = h("span");
+  const error = h("pre");
+  const element = h("li", { class: "card" }, h("div", {}, h("b", {}, keyLink(first)), h("span", {}, first.type), actions(first, send)), error, h("div", { class: "soft" }, progress, recordLink(first)));
+  function update({ event }) {
+    const retry = event.retryInMs ? `is retried in ${age(event.retryInMs)}` : "is ready for a worker";
+    setText(progress, `Event ${event.seq} has failed ${several(event.attempts, "time")} in ${age(event.ageMs)}, holds up ${several(event.backlog, "later event")}, and ${retry}.`);
+    if (!isSelected(error)) setText(error, event.error ?? "The handler reported no error.");
+  }
+  return { element, update };
+}
+
+function pendingState({ attempts, blockedBy }) {
+  if (attempts > 0) return tag("failing", "bad");
+  return blockedBy == null ? tag("pending") : tag("blocked", "warn");
+}
+
+function pendingTable(send) {
+  const details = (event) => [
+    event.blockedBy != null && h("p", {}, `It waits for event ${event.blockedBy}, which has the same key and is failing.`),
+    eventFacts(event), event.error && h("pre", {}, event.error), actions(event, send),
+  ];
   return new Table([
-    { title: "Key", text: (event) => event.key },
-    { title: "Backlog", class: "number", hint: "Later events with this key", text: (event) => count(event.backlog) },
-    { title: "Attempts", class: "number optional", text: (event) => count(event.attempts) },
-    { title: "Age", class: "number nowrap optional", text: (event) => age(event.ageMs) },
-    { title: "Retry in", class: "number nowrap optional", text: (event) => age(event.retryInMs || null) },
-    { title: "Error", class: "clip optional", text: (event) => event.error },
-    send && { title: "Actions", update: (cell, event) => setChildren(cell, [h("div", { class: "actions" },
-      event.attempts > 0 && button("Retry", () => openRetryForm(send, event)), button("Discard", () => openDiscardForm(send, event)))]) },
-  ].filter(Boolean), { key: (event) => event.seq, label, empty, details: (event) => [eventFacts(event), event.error && h("pre", {}, event.error)] });
+    { title: "Key", node: keyLink },
+    { title: "Type", node: (event) => breakable(event.type ?? "–") },
+    { title: "Topic", class: "optional", text: (event) => event.topic },
+    { title: "State", class: "nowrap", update: (cell, event) => setChildren(cell, [pendingState(event)]) },
+    { title: "Age", class: "number optional", text: (event) => age(event.ageMs) },
+  ], { key: (event) => event.seq, label: "Pending events", details });
 }
 
 function openRetryForm(send, event) {

@@ -1,5 +1,6 @@
 // What happened to a key, an event or a trace.
 
+import { command, operand } from "./command.js";
 import { h, heading, link, tag } from "./dom.js";
 import { count, several, time } from "./format.js";
 import { fetchJson, refresh } from "./server.js";
@@ -22,7 +23,7 @@ export function timeline(term, settings) {
       if (error.name !== "AbortError") content.replaceChildren();
       throw error;
     });
-    const notes = [...found.notes, ...(found.timedOut ? [["To search further, use ", h("code", {}, "pillion timeline --search-time"), "."]] : [])];
+    const notes = [...found.notes, ...(found.timedOut ? [["To search further, run ", command(`pillion timeline --search-time 1m ${operand(term)}`)]] : [])];
     content.replaceChildren(
       h("p", { class: "soft", role: "status" }, `Found ${several(found.events.length, "event")}. Searched ${several(found.scanned, "record")}, and ${count(found.completeTopics)} of ${several(found.topics, "topic")} completely.`),
       h("div", { class: "notice", hidden: !notes.length }, notes.map((note) => h("div", {}, note))),
@@ -40,6 +41,7 @@ function entry(event, settings) {
   const label = state === "unverified" ? tag("topic not searched") : labels[kind] && tag(labels[kind] + (state ? `, ${state}` : ""), tones[state] ?? "warn");
   return h("li", { class: "card" },
     h("div", {}, event.timestampMs != null && h("b", {}, time(event.timestampMs)), event.eventType && tag(event.eventType, "event"),
+      event.sender != null && h("span", { class: "sender" }, "from ", link(event.sender, "connector", event.sender)),
       offset == null ? h("span", {}, source) : link(`${source} ${partition}:${offset}`, "topic", source, "message", partition, offset),
       kind === "dead-letter" ? link(label, "topic", source, "dead-letters") : label),
     h("code", { class: event.error && "bad" }, event.error ?? event.summary),

@@ -50,16 +50,19 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 30] = [
+static ASSETS: [Asset; 35] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
     script!("broker.js"),
     script!("chart.js"),
+    script!("command.js"),
     script!("connectors.js"),
     script!("deadletters.js"),
     script!("dialog.js"),
     script!("dom.js"),
+    script!("flow.js"),
+    script!("flowgraph.js"),
     script!("format.js"),
     script!("groups.js"),
     script!("login.js"),
@@ -77,9 +80,11 @@ static ASSETS: [Asset; 30] = [
     script!("sharegroup.js"),
     script!("subscriptions.js"),
     script!("timeline.js"),
+    script!("timers.js"),
     script!("topic.js"),
     script!("topics.js"),
     script!("traces.js"),
+    script!("waiting.js"),
     script!("waterfall.js"),
 ];
 

@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 
 use crate::api;
 use crate::assets::{self, STYLE_DIGEST};
+use crate::event_actions::{self, EventActions};
 use crate::hosts::AllowedHosts;
 use crate::login::{self, Login};
 use crate::memory::{Cost, FIX, Memory};
@@ -55,11 +56,20 @@ pub(crate) struct Guard {
     hosts: Arc<AllowedHosts>,
     /// Whether anything may be changed.
     allow_writes: bool,
+    event_actions: EventActions,
     places: Arc<Semaphore>,
     memory: Arc<Memory>,
     watched: Watched,
     login: Option<Arc<Login>>,
     is_tls_required: bool,
+}
+
+/// The rights that follow from the way in which a request arrived. Handlers find them among its extensions.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Caller {
+    is_local: bool,
+    /// Whether the settings allow it to retry, discard, replay and dismiss events.
+    pub(crate) may_act_on_events: bool,
 }
 
 fn is_probe(path: &str) -> bool {
@@ -78,7 +88,21 @@ fn required_role(path: &str) -> Role {
 impl Guard {
     pub(crate) fn new(hosts: AllowedHosts, allow_writes: bool, memory: Arc<Memory>, watched: Watched) -> Self {
         let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
-        Self { hosts: Arc::new(hosts), allow_writes, places, memory, watched, login: None, is_tls_required: false }
+        Self {
+            hosts: Arc::new(hosts),
+            allow_writes,
+            event_actions: EventActions::Off,
+            places,
+            memory,
+            watched,
+            login: None,
+            is_tls_required: false,
+        }
+    }
+
+    /// Allows the actions on events although other changes may be refused.
+    pub(crate) fn allowing(self, event_actions: EventActions) -> Self {
+        Self { event_actions, ..self }
     }
 
     /// Requires a login, and TLS for everything but health checks.
@@ -92,7 +116,7 @@ impl Guard {
         method: &Method,
         path: &str,
         headers: &HeaderMap,
-        is_local: bool,
+        caller: Caller,
     ) -> Result<(), (StatusCode, &'static str)> {
         let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let host = text(&HOST).unwrap_or_default();
@@ -107,9 +131,12 @@ impl Guard {
             return Ok(());
         }
         // `pillion dismiss` changes no data, and is the only way to clear a gap. A browser would send an origin.
-        let is_local_dismissal =
-            path == "/api/dismiss" && is_local && AllowedHosts::Loopback.allows(host) && !headers.contains_key(ORIGIN);
-        if !self.allow_writes && !is_login && !is_local_dismissal {
+        let is_local_dismissal = path == "/api/dismiss"
+            && caller.is_local
+            && AllowedHosts::Loopback.allows(host)
+            && !headers.contains_key(ORIGIN);
+        let is_event_action = caller.may_act_on_events && event_actions::PATHS.contains(&path);
+        if !self.allow_writes && !is_login && !is_local_dismissal && !is_event_action {
             return Err((
                 StatusCode::FORBIDDEN,
                 "the console is read-only; set ui.allow.writes=true to allow changes\n",
@@ -146,7 +173,11 @@ impl Guard {
     async fn serve(&self, peer: Peer, mut request: Request, next: Next) -> Response {
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let path = uri.path();
-        if let Err(refusal) = self.check(&method, path, request.headers(), peer.host.to_canonical().is_loopback()) {
+        let caller = Caller {
+            is_local: peer.host.to_canonical().is_loopback(),
+            may_act_on_events: self.allow_writes || self.event_actions.allow(request.version(), request.headers()),
+        };
+        if let Err(refusal) = self.check(&method, path, request.headers(), caller) {
             return refusal.into_response();
         }
         let view = match self.authorize(path, request.headers(), peer).await {
@@ -154,6 +185,7 @@ impl Guard {
             Err(refusal) => return refusal,
         };
         request.extensions_mut().insert(view.clone());
+        request.extensions_mut().insert(caller);
         // Whoever probes restarts a process that does not answer. Logins have their own limits, and must not take the
         // places of logged-in users.
         if is_probe(path) || login::PATHS.contains(&path) {
@@ -180,8 +212,11 @@ impl Guard {
             "/api/overview" | "/api/history" | "/api/broker" | "/api/sagas" | "/api/saga" => Cost::View,
             "/api/traces" | "/api/captured-tables" | "/api/subscriptions" | "/api/subscription" => Cost::View,
             "/api/share-group" | "/api/replica-set" | "/api/dismiss" => Cost::View,
+            "/api/subscription/events" | "/api/connector/timers" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
-            "/api/topics" | "/api/groups" | "/api/topic/groups" if self.watched.broker().is_some() => Cost::View,
+            "/api/topics" | "/api/groups" | "/api/topic/groups" | "/api/flow" if self.watched.broker().is_some() => {
+                Cost::View
+            }
             _ if path.starts_with("/api/") => Cost::Search,
             _ => return None,
         })

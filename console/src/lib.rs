@@ -10,7 +10,7 @@
 //! ```
 //! Invariants: it never holds up what it watches; every answer, list and wait has a bound, and all requests
 //! together stay within the console's share of the memory budget (`memory.rs`); nothing is changed unless
-//! `ui.allow.writes` says so, and then only by a page of its own. With a login, the guard gives each request a
+//! a setting allows it, and then only by a page of its own. With a login, the guard gives each request a
 //! view of `watched` and a client that are restricted to its user, and handlers have no other.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -19,6 +19,7 @@ mod api;
 mod assets;
 mod backlog;
 mod config;
+mod event_actions;
 mod exposition;
 mod guard;
 mod health;

@@ -2,10 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use pillion_broker::MemoryBudget;
 use pillion_settings::masking::Secret;
-use pillion_settings::{Kind, Parser, Setting, Table, choice_in_any_case, exact_boolean, field, password, text};
+use pillion_settings::{
+    Kind, Parser, Setting, Table, choice_in_any_case, exact_boolean, field, number, password, text,
+};
 use pillion_tls::{KeyStore, ReloadingServerConfig, ServerSettings, Source, TlsError};
 
 use crate::config::{ConsoleConfigError, address, set};
@@ -27,10 +30,17 @@ pub struct ConsoleOptions {
     pub awaits_start: bool,
     /// Whether the metrics listener names topics and groups although the console has a login.
     pub(crate) are_metrics_public: bool,
+    /// `ui.allow.event.actions`.
+    pub(crate) allows_event_actions: bool,
+    /// `ui.stuck.time.ms`. Zero turns the rule off.
+    pub(crate) stuck_time: Duration,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
     key_password: Option<Secret>,
 }
+
+const STUCK_TIME: &str = "ui.stuck.time.ms";
+const ALLOW_EVENT_ACTIONS: &str = "ui.allow.event.actions";
 
 type Row = Setting<ConsoleOptions>;
 
@@ -52,6 +62,10 @@ pub(crate) static SETTINGS: Table<ConsoleOptions> = Table::new(|| vec![
         "", field!(key_password), "the password of the console's encrypted key or PKCS#12 file"),
     Row::new(ConsoleOptions::ALLOWED_HOSTS, hosts().or_none(""), "", field!(allowed_hosts),
         "the Host names that both listeners accept in addition to localhost and IP addresses; without it, only a listener on a loopback address checks the name"),
+    Row::new(STUCK_TIME, number::<u64>(0..=31_536_000_000).duration(1), "0", field!(stuck_time),
+        "the time after which a waiting event is a critical problem: in a subscription's table, in a failing handler, as an open dead letter, or for a consumer group whose long-running members have gone; 0 turns this off"),
+    Row::new(ALLOW_EVENT_ACTIONS, exact_boolean().verbatim(), "false", field!(allows_event_actions),
+        "whether the web console may retry and discard events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves"),
 ]);
 
 fn path(expected: &str) -> Parser<Option<PathBuf>> {
@@ -73,6 +87,8 @@ impl Default for ConsoleOptions {
             login: None,
             awaits_start: false,
             are_metrics_public: false,
+            allows_event_actions: false,
+            stuck_time: Duration::ZERO,
             certificate: None,
             key: None,
             key_password: None,
@@ -104,6 +120,8 @@ impl ConsoleOptions {
         Self::SSL_CERTIFICATE,
         Self::SSL_KEY,
         Self::SSL_KEY_PASSWORD,
+        STUCK_TIME,
+        ALLOW_EVENT_ACTIONS,
     ];
 
     /// Parses and applies a setting.

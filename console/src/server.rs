@@ -30,6 +30,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::api::{self, Clients};
 use crate::config::ConsoleConfig;
+use crate::event_actions::EventActions;
 use crate::guard::{ANSWER_MAX, Guard, guard};
 use crate::history::History;
 use crate::login::{self, Login};
@@ -116,7 +117,7 @@ impl Console {
             has_login: options.login == Some(true),
             certificate: certificate.map(Arc::new),
             trace_bytes: memory.trace_bytes(),
-            watched: Watched::new(options.awaits_start),
+            watched: Watched::new(options.awaits_start).with_stuck_time(options.stuck_time),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         };
@@ -161,6 +162,7 @@ impl Console {
         let (of, until) = (self.watched.clone(), stop.clone());
         tasks.spawn(async move { history.keep(of, until).await });
         let rules = Guard::new(options.hosts_for(self.address), config.allow_writes, Arc::clone(memory), without_user);
+        let rules = rules.allowing(EventActions::of(options, self.address));
         let routes = routes.layer(from_fn_with_state(rules.requiring(login, self.certificate.is_some()), guard));
         let limits = Limits::within(memory.connection_bytes(), self.certificate.is_some());
         let service = HttpService { router: routes, limits, certificate: self.certificate.clone() };

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
 use pillion_broker::{BrokerObserver, InternalAccess, ReplicaSet};
@@ -59,6 +60,7 @@ pub struct Watched {
 struct Parts {
     is_starting: bool,
     is_broker_coming: bool,
+    stuck_time: Duration,
     open_letters: BTreeMap<String, Result<Count, String>>,
     is_stopping: bool,
     broker: Option<BrokerObserver>,
@@ -102,6 +104,17 @@ impl Watched {
 
     pub(crate) fn new(is_starting: bool) -> Self {
         Self { parts: Arc::new(RwLock::new(Parts { is_starting, ..Parts::default() })), ..Self::default() }
+    }
+
+    /// Sets `ui.stuck.time.ms`.
+    pub(crate) fn with_stuck_time(self, time: Duration) -> Self {
+        self.parts.write().stuck_time = time;
+        self
+    }
+
+    /// The time after which a waiting event is a critical problem, or `None` if it never becomes one.
+    pub(crate) fn stuck_time(&self) -> Option<Duration> {
+        Some(self.parts.read().stuck_time).filter(|time| !time.is_zero())
     }
 
     /// A broker is about to be started.

@@ -6,6 +6,7 @@
 //! The events need their own table because a due time in the outbox would hold back the slot, and could not be
 //! cancelled in a transaction.
 
+mod listing;
 mod plan;
 mod quiet;
 mod release;
@@ -18,6 +19,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::setup::scheduled::ScheduleError;
 
+pub use listing::{Timer, timers};
 pub use report::inspect_schedule;
 pub(crate) use report::{Diagnosis, diagnose};
 pub(crate) use scheduler::run;

@@ -193,7 +193,7 @@ pub(super) async fn replay(
     {
         return Err(ApiError::bad(
             "a captured table's dead letter cannot be replayed, because that would write to the table; publish the row \
-             again with pillion cdc snapshot",
+             again with a snapshot (see `pillion cdc snapshot --help`)",
         ));
     }
     let (scope, record) = change.find(&api, &memory).await?;

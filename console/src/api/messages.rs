@@ -189,7 +189,10 @@ fn no_record() -> ApiError {
 }
 
 fn too_slow() -> ApiError {
-    ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the record could not be read in time; use `pillion consume`")
+    ApiError::new(
+        StatusCode::GATEWAY_TIMEOUT,
+        "the record could not be read in time; use the command line (see `pillion consume --help`)",
+    )
 }
 
 fn scanner(api: &Api, topic: &str, filter: Filter, field_bytes_max: usize, memory: &Reservation) -> Scanner {

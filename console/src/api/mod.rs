@@ -17,6 +17,7 @@ mod decoder;
 mod dismiss;
 mod error;
 mod filter;
+mod flow;
 mod groups;
 mod messages;
 mod overview;
@@ -34,6 +35,7 @@ pub(crate) mod timeline;
 mod topic_admin;
 mod topics;
 mod traces;
+mod waiting;
 
 use std::sync::Arc;
 
@@ -66,6 +68,7 @@ type Route = (&'static str, Role, fn() -> MethodRouter<Api>);
 const ROUTES: &[Route] = &[
     ("/api/overview", Role::User, || get(overview::overview)),
     ("/api/dismiss", Role::Operator, || post(dismiss::dismiss)),
+    ("/api/flow", Role::Monitor, || get(flow::describe)),
     ("/api/history", Role::Monitor, || get(overview::history)),
     ("/api/topics", Role::User, || get(topics::list)),
     ("/api/topic", Role::User, || get(topics::describe)),
@@ -84,6 +87,7 @@ const ROUTES: &[Route] = &[
     ("/api/acls", Role::Monitor, || get(access::acls)),
     ("/api/connectors", Role::Monitor, || get(connectors::list)),
     ("/api/connector", Role::Monitor, || get(connectors::describe)),
+    ("/api/connector/timers", Role::Operator, || get(waiting::of_connector)),
     ("/api/connector/pause", Role::Operator, || post(connectors::pause)),
     ("/api/connector/resume", Role::Operator, || post(connectors::resume)),
     ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
@@ -92,6 +96,7 @@ const ROUTES: &[Route] = &[
     ("/api/dead-letters/replay", Role::Operator, || post(dead_letters::replay)),
     ("/api/subscriptions", Role::Monitor, || get(subscriptions::list)),
     ("/api/subscription", Role::Monitor, || get(subscriptions::describe)),
+    ("/api/subscription/events", Role::Operator, || get(waiting::of_subscription)),
     ("/api/subscription/retry", Role::Operator, || post(subscriptions::retry)),
     ("/api/subscription/discard", Role::Operator, || post(subscriptions::discard)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),

@@ -10,6 +10,7 @@ use super::error::ApiError;
 use super::replica_set::leader_host;
 use super::rows::json_response;
 use super::{Api, connectors, subscriptions};
+use crate::guard::Caller;
 use crate::health::{self, Part};
 use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
 use crate::memory::Reservation;
@@ -23,6 +24,7 @@ const GROUPS_MAX: usize = 20;
 pub(super) async fn overview(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
+    Extension(caller): Extension<Caller>,
 ) -> Result<Json<Value>, ApiError> {
     // A name is in memory twice, and a third time escaped.
     let (watched, group_bytes) = (api.watched.clone(), memory.bytes() / 16);
@@ -51,6 +53,7 @@ pub(super) async fn overview(
         "readiness": readiness,
         "problems": problems,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
+        "allowEventActions": caller.may_act_on_events && watched.permits(Role::Operator),
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Operator),
         "hasSagas": has_sagas && watched.permits(Role::Operator),
         "hasUsers": is_monitor && (watched.is_secured() || watched.viewer().user().is_some()),

@@ -49,8 +49,9 @@ pub(super) async fn reset(
 ) -> Result<Response, ApiError> {
     // The subscription may run in another process, so only the name identifies its group.
     if let Some(name) = reset.group.strip_prefix("pillion-subscription-") {
-        let reason =
-            format!("this group has only a copy of a subscription's offsets; use `pillion subscription reset {name}`");
+        let reason = format!(
+            "this group has only a copy of a subscription's offsets; preview a reset with `pillion subscription reset {name} --all-topics --to start`"
+        );
         return Err(ApiError::new(StatusCode::CONFLICT, reason));
     }
     let client = api.cluster.for_topic(&reset.topic).await?;

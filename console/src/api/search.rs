@@ -330,7 +330,7 @@ impl Search {
             notes.push(format!("These offsets are in batches too large to show, and were not searched: {listed}."));
         }
         if !notes.is_empty() {
-            let reason = format!("{} Use `pillion consume`, or {FIX}.", notes.join(" "));
+            let reason = format!("{} Use the command line (see `pillion consume --help`), or {FIX}.", notes.join(" "));
             tracing::warn!("truncated a console response: {reason}");
             members["truncated"] = reason.into();
         }

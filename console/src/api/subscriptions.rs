@@ -101,7 +101,7 @@ async fn authorize(api: &Api, config: &SubscriptionConfig, selection: Selection)
     Ok(if topics.is_empty() { Selection::Events(Vec::new()) } else { selection })
 }
 
-fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiError> {
+pub(super) fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiError> {
     let found = api.watched.subscriptions().into_iter().find(|one| one.config.name == name);
     found.ok_or_else(|| ApiError::missing("the subscription does not exist"))
 }

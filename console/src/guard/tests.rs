@@ -1,5 +1,8 @@
 use super::*;
 
+const LOCAL: Caller = Caller { is_local: true, may_act_on_events: false };
+const REMOTE: Caller = Caller { is_local: false, ..LOCAL };
+
 fn with(hosts: AllowedHosts, allow_writes: bool) -> Guard {
     Guard::new(hosts, allow_writes, Memory::new(pillion_broker::MemoryBudget::detect()), Watched::default())
 }
@@ -7,7 +10,7 @@ fn with(hosts: AllowedHosts, allow_writes: bool) -> Guard {
 fn check(guard: &Guard, method: Method, headers: &[(&'static str, &'static str)]) -> u16 {
     let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
     guard
-        .check(&method, "/api/topic/delete", &headers.collect(), true)
+        .check(&method, "/api/topic/delete", &headers.collect(), LOCAL)
         .map_or_else(|(status, _)| status.as_u16(), |()| 200)
 }
 
@@ -91,8 +94,8 @@ fn a_read_only_console_lets_only_a_local_command_dismiss_a_loss() {
     let mut headers = HeaderMap::new();
     headers.insert(HOST, HeaderValue::from_static("localhost:1"));
     headers.insert(WRITE_HEADER, HeaderValue::from_static("1"));
-    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, true).is_ok());
-    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, false).is_err());
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, LOCAL).is_ok());
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, REMOTE).is_err());
     headers.insert(ORIGIN, HeaderValue::from_static("http://localhost:1"));
-    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, true).is_err());
+    assert!(guard.check(&Method::POST, "/api/dismiss", &headers, LOCAL).is_err());
 }

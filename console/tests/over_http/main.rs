@@ -6,6 +6,8 @@ mod administration;
 mod api;
 mod boundaries;
 mod deploy;
+mod event_actions;
+mod flow;
 mod group_types;
 mod login;
 mod metrics;

@@ -13,10 +13,13 @@ use crate::scene::PATIENCE;
 use crate::secured::{Secured, literal, send, send_as};
 
 /// A request to every route, with its status for a user without ACLs and for one that may only describe the cluster.
-const REQUESTS: &[(&str, &str, u16, u16)] = &[
+pub(crate) const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/metrics", "", 403, 200),
     ("/metrics/kafka", "", 403, 200),
     ("/api/overview", "", 200, 200),
+    ("/api/flow", "", 403, 200),
+    ("/api/connector/timers?name=shop", "", 403, 403),
+    ("/api/subscription/events?name=shop", "", 403, 403),
     ("/api/history", "", 403, 200),
     ("/api/topics", "", 200, 200),
     ("/api/topic?name=hidden-topic", "", 403, 403),

@@ -23,11 +23,11 @@ const MEMORY_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion timeline 42                          also finds the keys \"42\" and {\"id\":42}
-  pillion timeline 42 --config pillion.toml    include scheduled, unpublished and failing events
+  pillion timeline 42    also finds the keys \"42\" and {\"id\":42}
   pillion timeline 4bf92f3577b34da6a3ce929d0e0e4736 --json
 
-It reads committed records from the newest backwards, and reports what it did not reach.")]
+It reads committed records from the newest backwards, and reports what it did not reach.
+In a project's folder, it also shows senders, and scheduled, unpublished and failing events.")]
 pub(super) struct Arguments {
     /// Exact key, event id or trace id; separate the columns of a table's key with commas
     #[arg(value_name = "KEY|EVENT-ID|TRACE-ID", value_parser = Lookup::parse_term, allow_negative_numbers = true)]
@@ -70,7 +70,8 @@ impl Arguments {
                 topics: self.topics,
                 search_time: self.search_time,
                 limit: self.limit.into(),
-                connectors: connectors.into_iter().map(|(_, config)| Arc::new(config)).collect(),
+                connectors: connectors.into_iter().map(|(name, config)| (name, Arc::new(config))).collect(),
+                names_senders: true,
                 subscriptions: subscriptions.into_iter().map(Arc::new).collect(),
                 denied: Arc::default(),
                 without_databases: has_no_database.then_some("add --config FILE or --postgres URL"),
@@ -122,7 +123,8 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
         let detail = one.detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default();
         format!("{} {}: {}{detail}", one.kind.replace('-', " "), one.name, one.state)
     });
-    for line in [ids].into_iter().chain(content).chain(consumers).filter(|line| !line.is_empty()) {
+    let sender = named("from", &event.sender);
+    for line in [ids].into_iter().chain(content).chain(sender).chain(consumers).filter(|line| !line.is_empty()) {
         writeln!(out, "  {}", escaped(&line))?;
     }
     writeln!(out)

@@ -4,11 +4,11 @@
 
 use super::layers::{Origin, Said, Setting};
 
-pub(super) const KEY: &str = "defaults";
+pub(crate) const KEY: &str = "defaults";
 /// The value that `pillion init` writes.
 pub(crate) const NEWEST: &str = "0.4";
 /// The defaults of all releases up to this one.
-pub(super) const ORIGINAL: &str = "0.3";
+pub(crate) const ORIGINAL: &str = "0.3";
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
@@ -25,6 +25,8 @@ enum Value {
     Fixed(&'static str),
     /// In each subscription, a time that exceeds every outbox's retention.
     BeyondOutboxRetention,
+    /// `true`, unless this other key is set, which then decides alone.
+    TrueUnlessSet(&'static str),
 }
 
 pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
@@ -73,6 +75,16 @@ pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
         value: Value::BeyondOutboxRetention,
         effect: "A subscription recognizes the events of a topic that is rebuilt from the outbox.",
     },
+    NewerDefault {
+        key: "ui.stuck.time.ms",
+        value: Value::Fixed("900000"),
+        effect: "An event that has waited for 15 minutes is a critical problem, so `/problemz` fails.",
+    },
+    NewerDefault {
+        key: "ui.allow.event.actions",
+        value: Value::TrueUnlessSet("ui.allow.writes"),
+        effect: "Retry, Discard and Replay work in a web console that is on a loopback address or has a login.",
+    },
 ];
 
 impl NewerDefault {
@@ -80,6 +92,7 @@ impl NewerDefault {
     pub(crate) fn documented_value(&self) -> String {
         match self.value {
             Value::Fixed(value) => format!("`{value}`"),
+            Value::TrueUnlessSet(other) => format!("`true`, unless `{other}` is set"),
             Value::BeyondOutboxRetention => {
                 "three times the longest `outbox.retention.ms`, and at least 21 days".to_owned()
             }
@@ -105,6 +118,11 @@ pub(super) fn apply(said: &mut Said) {
         match value {
             Value::Fixed(value) => {
                 said.plain.entry(key).or_insert_with(|| setting((*value).to_owned()));
+            }
+            Value::TrueUnlessSet(other) => {
+                if !said.plain.contains_key(other) {
+                    said.plain.entry(key).or_insert_with(|| setting("true".to_owned()));
+                }
             }
             Value::BeyondOutboxRetention => {
                 let time_ms = beyond_outbox_retention_ms(said);
@@ -152,6 +170,8 @@ mod tests {
             ("defaults = '0.4'", basis, "append from defaults=0.4"),
             ("defaults = 0.4", "outbox.retention.basis", "publication from defaults=0.4"),
             ("defaults = '0.4'\nlog.retention.basis = 'timestamp'", basis, "timestamp from the file"),
+            ("defaults = '0.4'", "ui.allow.event.actions", "true from defaults=0.4"),
+            ("defaults = '0.4'\nui.allow.writes = false", "ui.allow.event.actions", "false from default"),
             ("", ids, "604800000 from default"),
             ("defaults = '0.4'", ids, "1814400000 from defaults=0.4"),
             ("defaults = '0.4'\noutbox.retention.ms = '30d'", ids, "7776000000 from defaults=0.4"),

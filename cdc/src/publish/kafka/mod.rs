@@ -1,6 +1,7 @@
 //! A Kafka cluster through our own client: topics made when missing, records sent in transactions with the progress
 //! they amount to (exactly once), or idempotently (at least once).
 
+pub(crate) mod authorship;
 mod commit_limit;
 mod epoch;
 mod errors;

@@ -66,7 +66,7 @@ pub(crate) async fn namesakes(client: &Client, config: &ConnectorConfig) -> Vec<
     others
 }
 
-fn is_other_service(config: &ConnectorConfig, progress: &[Header]) -> bool {
+pub(super) fn is_other_service(config: &ConnectorConfig, progress: &[Header]) -> bool {
     Owner::of(progress).is_some_and(|other| other.differs_from(&owner(config)))
         && Anchor::of(progress).is_none_or(|anchor| anchor.address != config.postgres.location())
 }

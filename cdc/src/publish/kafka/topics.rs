@@ -75,6 +75,7 @@ impl Topics {
     /// # Errors
     /// [`PublishError`].
     pub(super) async fn ensure(&self, topic: &str) -> Result<u128, PublishError> {
+        self.status.add_destination(topic);
         let (mut lasting, mut is_new) = (self.wanted(topic), false);
         // Letters do not expire unless the user says so, or the cluster refuses that.
         if self.letters.as_deref() == Some(topic) && !lasting.configs.iter().any(|(name, _)| name == "retention.ms") {
@@ -155,6 +156,7 @@ impl Topics {
     /// # Errors
     /// [`PublishError`]; also when keys must stay and the topic has another number of partitions than it had.
     pub(super) async fn count_partitions(&mut self, client: &Client, topic: &Arc<str>) -> Result<(), PublishError> {
+        self.status.add_destination(topic);
         let mut now = self.partitions_of(topic).await?;
         // The producer must place the keys by the count that is recorded, or they would move unnoticed later.
         if known_partitions(client, topic).is_some_and(|known| known < now) {
@@ -202,6 +204,7 @@ impl Topics {
     /// Goes by what the last progress record says of the topics: another connector may have written it.
     pub(super) fn resume(&self, progress_headers: &[Header]) {
         self.partition_counts.lock().resume(progress_headers);
+        super::authorship::add_destinations(&self.status, progress_headers);
     }
 
     /// Makes a topic for progress records if it is missing.

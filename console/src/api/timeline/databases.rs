@@ -33,15 +33,16 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
             reader.add(&source, others);
         }
     }
-    for config in lookup.connectors.iter().filter(|config| !config.capture.is_enabled()) {
+    for (name, config) in lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled()) {
+        let unsent = |kind, row| Event { sender: Some(name.clone()), ..event(kind, row) };
         let source = format!("the scheduled events in {}", config.postgres);
         let rows = reader.read(&source, scheduled_rows(config, term)).await;
-        reader.add(&source, rows.into_iter().flatten().map(|row| event("scheduled", row)).collect());
+        reader.add(&source, rows.into_iter().flatten().map(|row| unsent("scheduled", row)).collect());
         // Otherwise the rows of records that were left out on purpose would look unpublished.
         if lookup.topics.is_empty() && reader.timeline.omitted == 0 {
             let source = format!("the outbox in {}", config.postgres);
             let rows = reader.read(&source, outbox_rows(config, term, &ids)).await;
-            reader.add(&source, rows.into_iter().flatten().map(|row| event("outbox", row)).collect());
+            reader.add(&source, rows.into_iter().flatten().map(|row| unsent("outbox", row)).collect());
         } else {
             reader.timeline.note("The outbox was not checked for unpublished rows, because some records are left out.");
         }

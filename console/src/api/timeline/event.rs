@@ -40,6 +40,11 @@ pub struct Event {
     pub error: Option<String>,
     /// The groups and subscriptions that read its topic.
     pub consumers: Vec<Consumer>,
+    /// The name of the connector that published it, or whose table holds it, if that is known.
+    pub sender: Option<String>,
+    /// The producer id in a record's batch.
+    #[serde(skip)]
+    pub(super) producer_id: Option<i64>,
     /// The topic of an event that was found in a database.
     #[serde(skip)]
     pub(super) topic: Option<String>,

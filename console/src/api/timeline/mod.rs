@@ -7,6 +7,7 @@ mod event;
 mod groups;
 mod partition;
 mod placement;
+mod senders;
 mod topics;
 
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use std::time::Duration;
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use pillion_broker::internal::DeniedTopics;
-use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::letters::States;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, SourceName};
 use pillion_client::internal::is_restricted;
 use pillion_client::{AdminError, Client};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,7 @@ use crate::viewer::Role;
 
 /// The time for each step after the search: the groups, the databases, and the dead letters' states.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
+const SENDERS_TIME_MAX: Duration = Duration::from_secs(3);
 const CONSOLE_SEARCH_TIME: Duration = Duration::from_secs(5);
 const CONSOLE_EVENTS_MAX: usize = 200;
 const TERM_BYTES_MAX: usize = 1024;
@@ -49,8 +51,10 @@ pub struct Lookup {
     pub search_time: Duration,
     /// The most records to return.
     pub limit: usize,
-    /// The connectors, for their schema registries and databases.
-    pub connectors: Vec<Arc<ConnectorConfig>>,
+    /// The connectors with their names, for their schema registries and databases.
+    pub connectors: Vec<(String, Arc<ConnectorConfig>)>,
+    /// Whether the user may see the connectors' names.
+    pub names_senders: bool,
     /// The subscriptions, for their databases.
     pub subscriptions: Vec<Arc<SubscriptionConfig>>,
     /// The topics whose rows must not be shown.
@@ -96,7 +100,8 @@ pub(super) async fn show(
         topics: Vec::new(),
         search_time: CONSOLE_SEARCH_TIME,
         limit: CONSOLE_EVENTS_MAX,
-        connectors: api.watched.connectors().into_iter().map(|one| one.config).collect(),
+        connectors: api.watched.connectors().into_iter().map(|one| (one.name, one.config)).collect(),
+        names_senders: api.watched.permits(Role::Monitor),
         subscriptions: api.watched.subscriptions().into_iter().map(|one| one.config).collect(),
         denied: api.watched.viewer().denied(),
         without_databases: is_denied.then_some("that requires the Alter permission on the cluster"),
@@ -127,6 +132,8 @@ impl Lookup {
 
     async fn run_within(&self, client: &Client, memory: &Reservation) -> Result<Timeline, AdminError> {
         let mut listed = client.admin().list_topics().await?;
+        let progress_topics =
+            Vec::from_iter(listed.iter().filter(|topic| SourceName::is_progress_topic(&topic.name)).cloned());
         listed.retain(|topic| match self.topics.is_empty() {
             true => !topic.is_internal && !topic.name.starts_with("__"),
             false => self.topics.contains(&topic.name),
@@ -147,6 +154,12 @@ impl Lookup {
         } else {
             databases::add(self, &listed, &mut timeline).await;
             databases::mark_unverified(client, &mut timeline).await;
+        }
+        if self.names_senders {
+            let naming = Box::pin(senders::add(self, client, &progress_topics, &mut timeline.events));
+            if timeout(SENDERS_TIME_MAX, naming).await.is_err() {
+                timeline.note("Some senders were not identified in time.");
+            }
         }
         if is_restricted(&client.admin()).await {
             timeline.note("Only the topics and groups that the ACLs let you see were searched.");

@@ -4,9 +4,10 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_client::batches::{BatchReader, PartitionBatches};
+use pillion_client::batches::{BatchHeader, BatchReader, PartitionBatches};
 use pillion_client::{Client, ListedOffset, Offset, TopicListing};
 use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
@@ -42,7 +43,7 @@ pub(super) async fn search(
 ) -> Vec<String> {
     let scanner = Scanner {
         filter: Filter::default().about(Subject::any(&lookup.term)),
-        decoder: Decoder::new(lookup.connectors.clone(), memory.bytes()),
+        decoder: Decoder::new(lookup.connectors.iter().map(|(_, config)| Arc::clone(config)).collect(), memory.bytes()),
         field_bytes_max: IN_LIST,
         memory: memory.bytes(),
         deadline: Instant::now() + lookup.search_time,
@@ -173,6 +174,7 @@ impl Search {
         // Nothing is left before the end if the log was truncated meanwhile.
         let mut next = if partition.position >= fetched.stable_offset { i64::MAX } else { fetched.next_offset };
         for batch in &fetched.batches {
+            let producer_id = BatchHeader::parse(batch).ok().map(|header| header.producer_id).filter(|id| *id >= 0);
             let walked = self.scanner.walk(batch, partition.position, used, |record, preview, is_match| {
                 partition.position = record.offset.saturating_add(1);
                 if record.offset >= partition.window.end {
@@ -184,8 +186,8 @@ impl Search {
                 if is_match {
                     partition.has_match = true;
                     self.is_key = Some(self.is_key != Some(false) && preview.has_key(&self.key));
-                    self.kept +=
-                        usize::from(topic.add(Event::of_record(&topic.name, partition.index, record, &preview)));
+                    let event = Event::of_record(&topic.name, partition.index, record, &preview);
+                    self.kept += usize::from(topic.add(Event { producer_id, ..event }));
                 }
                 if self.kept > self.limit
                     && let Some(busiest) = self.topics.iter_mut().max_by_key(|topic| topic.events.len())
