@@ -14,6 +14,7 @@ import sys
 sys.dont_write_bytecode = True
 import checks
 import dead_letter_checks
+import flow_checks
 import management_checks
 import problem_checks
 import subscription_checks
@@ -31,7 +32,7 @@ async def main():
     asked = parser.parse_args()
     if asked.pictures:
         asked.pictures.mkdir(parents=True, exist_ok=True)
-    found = [(name, check) for module in [checks, dead_letter_checks, management_checks, problem_checks, subscription_checks, timeline_checks, trace_checks, view_checks] for name, check in inspect.getmembers(module, inspect.iscoroutinefunction) if name.startswith("check_") and asked.only in name]
+    found = [(name, check) for module in [checks, dead_letter_checks, flow_checks, management_checks, problem_checks, subscription_checks, timeline_checks, trace_checks, view_checks] for name, check in inspect.getmembers(module, inspect.iscoroutinefunction) if name.startswith("check_") and asked.only in name]
     assert found, f"no check is called {asked.only}"
     failed = []
     for name, check in found:

@@ -37,8 +37,7 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
             await page.click("Subscriptions", "nav a")
             await page.shows("Subscriptions", "h1")
             await page.click("dev", "td a")
-            await page.click("", f"{FAILING} .chevron")
-            await page.shows("card declined", "tr.details pre")
+            await page.shows("card declined", f"{FAILING} pre")
             await page.fits("subscription")
             await page.click("Retry", f"{FAILING} button")
             await page.click("Retry now")
@@ -53,7 +52,7 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
             await page.has(0, ".notice")
             await page.click("pillion-subscription-dev")
             await page.shows("pillion subscription reset dev")
-            await page.has(0, "main button")
+            await page.has(0, ".heading button")
         assert sql("select count(*) from received_events") == "2"
 
 
