@@ -19,7 +19,7 @@ pub enum BackupError {
     )]
     Segment { log: String, base_offset: i64, reason: std::io::Error },
     #[error(
-        "cannot restore {log}: {damage}; find a valid backup with `pillion backup verify --all` and choose it with `pillion restore --backup`, or give up a topic's partition with --skip"
+        "cannot restore {log}: {damage}; find a valid backup with `pillion backup verify --all` and choose it with `pillion restore --backup NUMBER`, or give up a topic's partition with --skip"
     )]
     Log { log: String, damage: Box<BackupError> },
     #[error("{0}")]

@@ -108,9 +108,16 @@ pub struct Table {
     pub outbox: Option<String>,
     /// The time since a subscription last ran, or for which an event has been due; `None` if no subscription ever ran.
     pub idle_seconds: Option<i64>,
+    /// The subscription that has delivered to it, if that is known.
+    pub subscription: Option<String>,
 }
 
 impl Table {
+    /// Its name as SQL.
+    pub fn quoted(&self) -> String {
+        self.qualified().quoted()
+    }
+
     /// Its name with its schema.
     pub fn qualified(&self) -> TableName {
         TableName { schema: self.schema.clone(), name: self.name.clone() }
@@ -188,6 +195,10 @@ async fn read(url: String, host: PostgresUrl) -> Option<Inventory> {
         let query = format!("SELECT extract(epoch FROM now() - {time})::int8 FROM {name} WHERE {condition}");
         if rows(&control, &is_readable).await == Some(vec![true]) {
             table.idle_seconds = rows(&control, &query).await.and_then(|mut rows| rows.pop()).or(table.idle_seconds);
+            if table.outbox.is_none() {
+                let query = format!("SELECT to_json(left(name, 100)) FROM {name} LIMIT 1");
+                table.subscription = rows(&control, &query).await.and_then(|mut rows| rows.pop());
+            }
         }
     }
     let grants = rows(&control, GRANTS).await.unwrap_or_default();

@@ -27,12 +27,14 @@ mod config;
 mod connector;
 mod inventory;
 pub mod outbox;
+mod ownership;
 mod postgres;
 mod preflight;
 mod progress;
 pub mod publish;
 mod readback;
 mod registry;
+mod removal;
 pub mod router;
 mod schedule;
 mod setup;
@@ -78,8 +80,9 @@ pub mod internal {
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, schedule_table, tolerate_migrations};
     pub use crate::connector::renaming::{former_connector, introduce, mark_slot_as_named};
     pub use crate::postgres::log_url_warnings;
+    pub use crate::postgres::quoting::shell_word;
     pub use crate::progress::gap::{Gap, GapCause};
-    pub use crate::schedule::inspect_schedule;
+    pub use crate::schedule::{Timer, inspect_schedule, timers};
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness};
     pub use crate::setup::split_at_slot;
@@ -91,6 +94,13 @@ pub mod internal {
     };
     pub use crate::terms::Terms;
     pub use crate::trace_default::trace_default_statement;
+
+    /// The topics and records that a connector has written.
+    pub mod authorship {
+        pub use crate::admin::destinations::recall_destinations;
+        pub use crate::publish::authorship::own_producer_ids;
+        pub use crate::status::destinations::{claim_recall, sends_to};
+    }
 
     /// Copies of a connector's slot, for backups of the broker.
     pub mod backup {
@@ -116,6 +126,17 @@ pub mod internal {
     pub mod lookup {
         pub use crate::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
         pub use crate::registry::{fetch_schema, writes_avro_to};
+    }
+
+    /// The rights of a database's owner over pillion's objects.
+    pub mod ownership {
+        pub use crate::ownership::*;
+        pub use crate::setup::service::PROJECT_SCHEMA;
+    }
+
+    /// Removing the objects of a former connector or subscription from its database.
+    pub mod removal {
+        pub use crate::removal::*;
     }
 
     /// Filling a gap from the outbox table.

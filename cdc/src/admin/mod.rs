@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod capacity;
 pub(crate) mod coverage;
 pub(crate) mod dead_letter;
+pub(crate) mod destinations;
 pub(crate) mod doctor;
 pub(crate) mod grants;
 pub(crate) mod health;

@@ -6,7 +6,7 @@ use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::captured;
 
 /// Why such a command refuses a connector with `capture=tables`.
-pub(super) const NO_OUTBOX: &str = "the connector has capture=tables and no outbox. For captured tables, use `pillion cdc audit` and `pillion cdc snapshot`";
+pub(super) const NO_OUTBOX: &str = "the connector has capture=tables and no outbox. For captured tables, use `pillion cdc audit` and `pillion cdc snapshot TABLE`";
 
 /// The outbox tables of `outbox` that the connector `tables` captures too, in whole or in part.
 ///

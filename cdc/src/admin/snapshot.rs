@@ -113,7 +113,9 @@ fn refused<T>(reason: String) -> Result<T, SnapshotRequestError> {
 
 async fn connect(config: &ConnectorConfig) -> Result<Control, SnapshotRequestError> {
     if !config.capture.is_enabled() {
-        return refused("the connector reads an outbox. Use `pillion outbox republish` to publish it again".into());
+        return refused(
+            "the connector reads an outbox. Use `pillion outbox republish --from TIME` to publish it again".into(),
+        );
     }
     let (control, slot) = (Control::connect(&config.postgres).await?, &config.slot);
     if preflight::slot_state(&control, slot).await?.is_none_or(|state| state.database != control.url().database()) {

@@ -78,7 +78,7 @@ pub(crate) enum ChangeError {
     )]
     KeyNotInIdentity(String),
     #[error(
-        "the change lacks the key column {0}, and the key that its table had at the time is unknown. If a column of message.key.columns was renamed, match both names there. Otherwise run with on.error=dead-letter until these changes have passed, then run `pillion cdc snapshot` for the table, and apply the dead-lettered deletes by hand"
+        "the change lacks the key column {0}, and the key that its table had at the time is unknown. If a column of message.key.columns was renamed, match both names there. Otherwise run with on.error=dead-letter until these changes have passed, then run `pillion cdc snapshot TABLE`, and apply the dead-lettered deletes by hand"
     )]
     UnknownKey(String),
     #[error("the row has {found} columns, but its table has {expected}")]

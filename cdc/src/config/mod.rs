@@ -275,8 +275,7 @@ impl ConnectorConfig {
         let is_pruned = self.kafka.outbox_retention.is_some() && !self.capture.is_enabled();
         let reason = "outbox.retention.ms would delete the skipped rows; use dead-letter";
         require(!is_pruned || self.on_error != OnError::Skip, "on.error", &"skip", reason);
-        let reason =
-            "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune` instead";
+        let reason = "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune --older-than 7d` instead";
         require(!is_pruned || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
         let reason = "on.gap=recover needs the stored progress of exactly-once";
         require(!self.kafka.recovers || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);

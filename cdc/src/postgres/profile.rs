@@ -57,6 +57,8 @@ pub(crate) const MONITOR: Profile = Profile { lock: Some(100), settings: &[NO_JI
 pub(crate) const STATUS: Profile = Profile::within(Duration::from_secs(5));
 pub(crate) const SLOT_PEEK: Profile = Profile::within(Duration::from_secs(30));
 pub(crate) const PRUNE: Profile = Profile { lock: Some(2000), settings: &["timezone='UTC'", "datestyle=ISO"], ..BASE };
+/// The service's transactions queue up while such a statement waits for its lock.
+pub(crate) const ALTER_TABLE: Profile = Profile { lock: Some(800), ..BASE };
 pub(crate) const DROP_PARTITION: Profile = Profile { lock: Some(500), settings: &[ALL_ROWS], ..BASE };
 pub(crate) const ALTER_PUBLICATION: Profile = Profile { lock: Some(200), ..BASE };
 /// A lost client must not keep the row locked. The isolation level shows the receipt of a concurrent replay.

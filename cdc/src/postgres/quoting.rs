@@ -96,6 +96,16 @@ pub(crate) fn printable(value: &str) -> String {
     value.chars().take_while(|c| c.is_ascii_alphanumeric() || "_-.".contains(*c)).take(40).collect()
 }
 
+/// A name as one argument of a command that a message prints between backticks. It is `None` if the name could end the
+/// command early, or be taken for a flag.
+pub fn shell_word(name: &str) -> Option<String> {
+    if name.is_empty() || name.starts_with('-') || name.contains(|it: char| it.is_control() || "`\\".contains(it)) {
+        return None;
+    }
+    let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || "/._-:".contains(it));
+    Some(if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -50,11 +50,11 @@ pub(crate) fn hint(reason: &str) -> &'static str {
         ),
         (
             &["publication", "does not exist"],
-            "; the slot contains changes from a time when the publication did not exist. Create it with `pillion setup` or `pillion outbox init`, and then run `pillion recover`. With delivery=at-least-once, drop the slot and its backup copies, which `pillion doctor` lists, and run init again to recreate the slot. Then use `pillion outbox republish` to publish the rows that were committed without the publication",
+            "; the slot contains changes from a time when the publication did not exist. Create it with `pillion setup --apply` or `pillion outbox init`, and then run `pillion recover`. With delivery=at-least-once, drop the slot and its backup copies, which `pillion doctor` lists, and run init again to recreate the slot. Then use `pillion outbox republish --from TIME` to publish the rows that were committed without the publication",
         ),
         (
             &["can no longer", "replication slot"],
-            "; the slot is invalidated. Run `pillion recover`. With delivery=at-least-once, drop the slot, run `pillion outbox init`, and publish the missing events with `pillion outbox republish`",
+            "; the slot is invalidated. Run `pillion recover`. With delivery=at-least-once, drop the slot, run `pillion outbox init`, and publish the missing events with `pillion outbox republish --from TIME`",
         ),
     ];
     let fits = |words: &[&str]| words.iter().all(|word| reason.contains(word));

@@ -29,7 +29,7 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist. Run `pillion outbox init` or `pillion setup`, or correct publication.name. Rows committed without the publication may be missing from the stream. Once it exists, a connector with on.gap=recover publishes them by itself; otherwise, publish them with `pillion outbox republish`"
+        "publication {name} does not exist. Run `pillion outbox init`, or `pillion setup --apply` in a project, or correct publication.name. Rows committed without the publication may be missing from the stream. Once it exists, a connector with on.gap=recover publishes them by itself; otherwise, publish them with `pillion outbox republish --from TIME`"
     )]
     NoPublication {
         /// Its name.
@@ -43,7 +43,7 @@ pub enum CheckFailure {
     },
     /// A table does not exist.
     #[error(
-        "table {table} does not exist. If it was renamed or moved, put its new name in table.include.list. Otherwise run `pillion outbox init` (which creates no table for a regular expression)"
+        "table {table} does not exist. If it was renamed or moved, put its new name in table.include.list. Otherwise run `pillion outbox init`, or `pillion setup --apply` in a project. They create no table for a regular expression"
     )]
     NoTable {
         /// Its name.
@@ -51,7 +51,7 @@ pub enum CheckFailure {
     },
     /// A table exists, and the publication leaves it out.
     #[error(
-        "table {table} is not in publication {publication}. Run `ALTER PUBLICATION {quoted} ADD TABLE {quoted_table}`. Rows committed before that are not in the stream: before they are pruned, publish them with `pillion outbox republish`, or with `pillion outbox audit --repair` once the connector is running",
+        "table {table} is not in publication {publication}. Run `ALTER PUBLICATION {quoted} ADD TABLE {quoted_table}`. Rows committed before that are not in the stream: before they are pruned, publish them with `pillion outbox republish --from TIME`, or with `pillion outbox audit --repair` once the connector is running",
         quoted = identifier(publication),
         quoted_table = table.quoted()
     )]
@@ -118,7 +118,7 @@ pub enum CheckFailure {
     },
     /// There is no such slot.
     #[error(
-        "replication slot {name} does not exist. If the connector has run before, run `pillion recover`. Otherwise run `pillion outbox init`; rows committed before that are not published"
+        "replication slot {name} does not exist. If the connector has run before, run `pillion recover`. Otherwise run `pillion outbox init`, or `pillion setup --apply` in a project; rows committed before that are not published"
     )]
     NoSlot {
         /// Its name.

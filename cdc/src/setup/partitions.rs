@@ -127,7 +127,7 @@ END",
         prefix = literal(prefix),
     );
     format!(
-        "-- Partitions for this {unit} and the next {ahead}. Run this again before they run out; `pillion outbox prune` does so.
+        "-- Partitions for this {unit} and the next {ahead}. Run this again before they run out; pruning the outbox does so.
 -- They are attached because CREATE TABLE … PARTITION OF would wait for every transaction that uses the table.
 -- To drop a fully published partition manually: DROP TABLE \"schema\".\"partition\".\n{}",
         do_block(&body)

@@ -7,6 +7,9 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns};
 
+/// The schema of a project's tables. A table outside it belongs to the service's migrations.
+pub const PROJECT_SCHEMA: &str = "pillion";
+
 /// The state of a database after [`apply_outbox`].
 #[derive(Debug)]
 pub struct Readiness {
@@ -89,4 +92,12 @@ pub(crate) async fn publish(
 
 pub(crate) async fn create_slot(control: &Control, config: &ConnectorConfig) -> Result<(), ControlError> {
     slot::create(control, &config.source()).await
+}
+
+/// The statement that creates the connector's publication without tables, unless it exists.
+pub(crate) fn empty_publication(config: &ConnectorConfig) -> String {
+    match config.capture.is_enabled() {
+        true => statements::create_capture_publication(&config.publication),
+        false => statements::create_publication(&config.publication),
+    }
 }

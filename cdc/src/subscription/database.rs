@@ -12,8 +12,9 @@ use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
 use super::schema::{self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES};
 use crate::postgres::profile::SUBSCRIPTION;
-use crate::postgres::quoting::literal;
+use crate::postgres::quoting::{literal, shell_word};
 use crate::postgres::{Control, ControlError, ask};
+use crate::setup::service::PROJECT_SCHEMA;
 
 /// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
 ///
@@ -60,6 +61,14 @@ impl<'a> Database<'a> {
                 )));
             }
             Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
+            Some(missing) if table.schema == PROJECT_SCHEMA => {
+                return Err(Fatal(format!(
+                    "{PROJECT_SCHEMA}.{missing} does not exist in database {}. Run `pillion setup {name} --role {} --apply` \
+                     with an administrator's database URL",
+                    config.postgres.database(),
+                    shell_word(config.postgres.user()).unwrap_or_else(|| "ROLE".to_owned())
+                )));
+            }
             Some(missing) => {
                 return Err(Fatal(format!(
                     "{}.{missing} does not exist in database {}. Run `pillion subscription init {name} --apply`, or \

@@ -62,6 +62,10 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         }
         let is_empty = queue.pending == 0;
         let (state, error) = status.update(|status| {
+            let oldest = |queue: &Queue| queue.oldest.as_ref().map(|event| event.seq);
+            if status.queue.as_ref().and_then(oldest).is_some_and(|seq| Some(seq) != oldest(&queue)) {
+                status.advanced_at = Some(started.into_std());
+            }
             status.queue = Some(queue);
             (status.state, status.error.clone().filter(|_| status.state == Paused))
         });

@@ -96,7 +96,7 @@ impl Position {
         let stop = |cause: String, place: &str| {
             Err(SubscriptionError::Fatal(format!(
                 "{cause}. To continue with the records that exist, run `pillion subscription reset {subscription} \
-                 --topic {place} --to start --execute`. `pillion outbox republish` publishes missing outbox events again"
+                 --topic {place} --to start --execute`. `pillion outbox republish --help` shows how to publish missing outbox events again"
             )))
         };
         let place = format!("{topic}:{partition}");

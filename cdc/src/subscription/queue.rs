@@ -9,7 +9,7 @@ use super::handlers::Holder;
 use crate::postgres::quoting::literal;
 
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
-const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
+pub(super) const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
     e.partition, e.record_offset AS offset, e.attempts, left(e.error, 2000) AS error,
     greatest(extract(epoch FROM now() - e.received_at) * 1000, 0)::bigint AS "ageMs",
     (extract(epoch FROM least(greatest(e.retry_at, now()), now() + '100 years') - now()) * 1000)::bigint AS "retryInMs""#;

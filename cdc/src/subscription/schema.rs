@@ -50,6 +50,16 @@ pub(super) fn object(table: &TableName, suffix: &str) -> String {
     format!("{}.{}", identifier(&table.schema), identifier(&format!("{}{suffix}", table.name)))
 }
 
+/// The names of all tables of the subscription that delivers to `table`, beginning with that one.
+pub(crate) fn table_names(table: &TableName) -> Vec<TableName> {
+    TABLES.iter().map(|suffix| TableName { name: format!("{}{suffix}", table.name), ..table.clone() }).collect()
+}
+
+/// The quoted and qualified names of its functions.
+pub(crate) fn function_names(table: &TableName) -> Vec<String> {
+    FUNCTIONS.iter().map(|suffix| object(table, suffix)).collect()
+}
+
 /// The privileges of pillion's role, or of the workers'.
 pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<String> {
     let (privileges, tables, functions) = match is_worker {

@@ -21,24 +21,38 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The connectors of the subscription's process, with their names.
 #[derive(Debug, Clone, Default)]
-pub struct Senders(Vec<(String, Status)>);
+pub struct Senders {
+    watched: Vec<(String, Status)>,
+    /// The longest time for which one of their outboxes keeps its rows; `None` if there is no outbox.
+    outbox_retention: Option<Duration>,
+}
 
 impl Senders {
     /// Adds a connector, unless it stores no progress by which it could notice a rewind.
     pub fn add(&mut self, name: &str, config: &ConnectorConfig) {
+        if !config.capture.is_enabled() {
+            let retention = config.kafka.outbox_retention.unwrap_or(Duration::MAX);
+            self.outbox_retention = self.outbox_retention.max(Some(retention));
+        }
         if config.delivery == Delivery::ExactlyOnce {
             config.status.lineage().watch();
-            self.0.push((name.to_owned(), config.status.clone()));
+            self.watched.push((name.to_owned(), config.status.clone()));
         }
+    }
+
+    /// Whether ids that are remembered for this long cover every row from which a topic could be rebuilt. An update or a
+    /// dump restarts a row's retention.
+    pub(super) fn are_outlasted_by(&self, remembered: Duration) -> bool {
+        self.outbox_retention.is_some_and(|retention| retention < remembered / 2)
     }
 
     /// Whether none of them waits for a recovery, which may publish delivered events again.
     pub(super) fn are_publishing(&self) -> bool {
-        self.0.iter().all(|(_, status)| matches!(status.snapshot().state, State::Streaming | State::Standby))
+        self.watched.iter().all(|(_, status)| matches!(status.snapshot().state, State::Streaming | State::Standby))
     }
 
     pub(super) fn require_no_rewind(&self) -> Result<()> {
-        for (name, status) in &self.0 {
+        for (name, status) in &self.watched {
             if let Lineage::Rewound(advice) = status.lineage().get() {
                 let reason = format!("the database of connector {name} has gone back in time. {advice}");
                 return Err(SubscriptionError::Unavailable(reason));
@@ -49,7 +63,7 @@ impl Senders {
 
     /// Returns once a session may deliver. `started` is the time at which the subscription and the connectors started.
     pub(super) async fn until_checked(&self, database: &Database<'_>, client: &Client, started: Instant) -> Result<()> {
-        if self.0.is_empty() {
+        if self.watched.is_empty() {
             return Ok(());
         }
         let connected = Instant::now();
@@ -58,7 +72,7 @@ impl Senders {
             self.require_no_rewind()?;
             let is_starting = started.elapsed() < CHECK_TIMEOUT;
             let awaited =
-                self.0.iter().find(|(_, status)| is_awaited(&status.lineage().get(), rewound_at, is_starting));
+                self.watched.iter().find(|(_, status)| is_awaited(&status.lineage().get(), rewound_at, is_starting));
             let Some((name, _)) = awaited else { return Ok(()) };
             if connected.elapsed() > CHECK_TIMEOUT {
                 return Err(SubscriptionError::Unavailable(format!(

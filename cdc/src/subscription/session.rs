@@ -60,6 +60,12 @@ pub(super) async fn run(
     let admin = client.admin();
     let topics = Topics::list(&admin, config, &positions).await?;
     topics.check_size(config)?;
+    let finished = status.deletions.fully_delivered(&positions);
+    if !finished.is_empty() && config.senders.are_outlasted_by(repeats::remembered_for(config).await) {
+        store.reset(&[], &finished, false).await?;
+        tracing::info!(topics = finished.join(", "), "topics were deleted after all their events had been delivered");
+        return Err(SubscriptionError::Changed);
+    }
     let (missing, deleted) = (topics.missing(), topics.deleted(&positions));
     if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing {
         for topic in missing.iter().filter(|topic| !deleted.contains(topic)) {
@@ -97,8 +103,9 @@ pub(super) async fn run(
 /// Copies the stored offsets to the group at a stop, so that a successor of the tables repeats nothing.
 pub(super) async fn copy_final_offsets(config: &SubscriptionConfig) -> Option<()> {
     let database = Database::connect(config).await.ok()?;
-    // This waits for a delivery that was under way.
-    database.value::<()>(&format!("SELECT NULL FROM {} FOR SHARE", database.name("_owner"))).await.ok()?;
+    // This waits for a delivery that was under way, and shows commands at once that the subscription has stopped.
+    let stopped = format!("UPDATE {} SET seen_at = now() - interval '1 minute'", database.name("_owner"));
+    database.value::<()>(&stopped).await.ok()?;
     let (positions, is_subscribed) = (store::positions(&database).await.ok()?, config.topic_filter());
     let offsets = positions.values().filter(|it| is_subscribed(&it.topic)).map(committed).collect();
     topics::connect(config).await.ok()?.commit_offsets(&GroupMetadata::outside(config.group()), offsets).await.ok()

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use super::deletions::Deletions;
 use super::queue::Queue;
 
 /// The activity of a subscription.
@@ -57,16 +59,22 @@ pub struct SubscriptionSnapshot {
     pub has_caught_up: bool,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
     pub queue: Option<Queue>,
+    /// The time at which the oldest event was last seen to have left the table.
+    pub advanced_at: Option<Instant>,
 }
 
 /// A shared handle to a subscription's status.
 #[derive(Debug, Clone, Default)]
-pub struct SubscriptionStatus(Arc<Mutex<SubscriptionSnapshot>>);
+pub struct SubscriptionStatus {
+    snapshot: Arc<Mutex<SubscriptionSnapshot>>,
+    /// The topics that the broker in this process has deleted.
+    pub deletions: Deletions,
+}
 
 impl SubscriptionStatus {
     /// The current status.
     pub fn snapshot(&self) -> SubscriptionSnapshot {
-        self.0.lock().clone()
+        self.snapshot.lock().clone()
     }
 
     /// Marks a subscription that this process does not run for now.
@@ -76,12 +84,12 @@ impl SubscriptionStatus {
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut SubscriptionSnapshot) -> T) -> T {
-        change(&mut self.0.lock())
+        change(&mut self.snapshot.lock())
     }
 
     /// Returns the previous error.
     pub(super) fn set(&self, state: SubscriptionState, error: Option<String>) -> Option<String> {
-        let mut status = self.0.lock();
+        let mut status = self.snapshot.lock();
         status.state = state;
         std::mem::replace(&mut status.error, error)
     }

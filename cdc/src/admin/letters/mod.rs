@@ -200,6 +200,21 @@ pub struct Count {
     pub open: u64,
     /// The open letters of unknown connectors.
     pub unclaimed: u64,
+    /// The connector's oldest open letter.
+    pub oldest_open: Option<OpenLetter>,
+    /// The oldest open letter of an unknown connector.
+    pub oldest_unclaimed: Option<OpenLetter>,
+}
+
+/// The time and the position of an open letter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenLetter {
+    /// The record's timestamp.
+    pub time_ms: i64,
+    /// The record's partition.
+    pub partition: i32,
+    /// The record's offset.
+    pub offset: i64,
 }
 
 /// Counts a connector's letters. `known_slots` are those of the other connectors that are counted in this topic.
@@ -218,10 +233,15 @@ pub async fn count(config: &ConnectorConfig, known_slots: &[&str]) -> Result<Cou
         let owner = Owner::of(&client, config).await;
         let denial = scan_with_states((&client, &client), topic, READ_BYTES, |record, state| {
             let (source, open) = (Letter(record).source(), u64::from(state == Some(LetterState::Open)));
+            let letter =
+                OpenLetter { time_ms: record.timestamp_ms, partition: record.partition, offset: record.offset };
+            let older = |known: Option<OpenLetter>| known.into_iter().chain((open > 0).then_some(letter)).min();
             if owner.owns(source) {
+                count.oldest_open = older(count.oldest_open);
                 (count.total, count.open) = (count.total + 1, count.open + open);
             } else if source.is_some_and(|source| !known_slots.contains(&slot_of(source))) {
                 count.unclaimed += open;
+                count.oldest_unclaimed = older(count.oldest_unclaimed);
             }
         });
         denial.await?.map_or(Ok(count), |reason| Err(LetterError::Forbidden(reason)))

@@ -229,7 +229,7 @@ impl<'a> Resolver<'a> {
         }
         if let Some(attempt) = self.entries.get(&id).and_then(|entry| entry.attempt.as_ref()) {
             let unknown = "an earlier replay did not finish, and the outbox does not show whether it took effect. If \
-                `pillion timeline` finds the event, dismiss the letter; otherwise run `pillion dead-letter replay --force`";
+                its timeline shows that the event was published, dismiss the letter; otherwise run the replay again with --force";
             if writer.has_committed(attempt).await?.ok_or_else(|| LetterError::Refused(unknown.into()))? {
                 return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
             }

@@ -56,8 +56,7 @@ const STATISTICS_DELAY: std::time::Duration = std::time::Duration::from_secs(11)
 /// A dead letter holds a row of this size completely, even if the names of its columns take the most room.
 const LETTER_ROW_BYTES: usize = 200 << 10;
 
-const RELEASE: &str =
-    "Find the unpublished ones with `pillion outbox audit --since all`, then run `pillion outbox prune` once";
+const RELEASE: &str = "Find the unpublished ones with `pillion outbox audit --since all`, then run `pillion outbox prune --older-than AGE` once, with your retention as the age";
 
 #[derive(Debug, Error)]
 pub(super) enum HoldError {

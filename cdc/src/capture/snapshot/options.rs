@@ -57,7 +57,7 @@ fn mode() -> Parser<Mode> {
     let removed = [("exported", Mode::Initial), ("never", Mode::NoData)];
     choice_in_any_case(&[&current[..], &removed[..]].concat())
         .expecting("initial, initial_only or no_data")
-        .reporting("initial, initial_only or no_data. Use `pillion cdc snapshot` to repeat a snapshot")
+        .reporting("initial, initial_only or no_data. Use `pillion cdc snapshot TABLE` to repeat a snapshot")
 }
 
 fn resync_mode() -> Parser<ResyncMode> {

@@ -188,11 +188,11 @@ impl Stale {
             }
             Stage::Held(Hold::Encoding) => missing(
                 "the topic has keys in an earlier encoding, whose deletes could match live rows",
-                "Remove the topic with `pillion topic delete`, after which the connector fills a new one",
+                "Remove the topic with `pillion topic delete TOPIC`, after which the connector fills a new one",
             ),
             Stage::Held(Hold::Unreadable) => missing(
                 "the connector may not read the topic",
-                &format!("Allow READ on it, as `pillion acl grant --connector` does, and run {resync}"),
+                &format!("Allow READ on it, as `pillion acl grant USER --connector` does, and run {resync}"),
             ),
             Stage::Held(Hold::Retention) => missing(
                 "retention has removed records from the topic",

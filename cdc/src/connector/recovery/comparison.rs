@@ -245,7 +245,7 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
         let Some(candidate) = candidates.next().await? else { break };
         if number == CANDIDATES_MAX || topics.len() > TOPICS_MAX {
             return Err(RecoveryError::Refused(
-                "the gap has too many rows or topics; use `pillion outbox republish`".to_owned(),
+                "the gap has too many rows or topics; use `pillion outbox republish --from TIME`".to_owned(),
             ));
         }
         let (layout, row) = (&layouts[candidate.table], &candidate.cells);
@@ -378,7 +378,7 @@ async fn describe(judge: &Judge, outbox: &Outbox<'_>, router: &Router) -> Result
                 "may be published twice, because their topics no longer reach back to them, or they were changed"
             }
             Risk::Held => {
-                "look like old rows that were updated or copied, and are not published; `pillion outbox republish --id` sends one"
+                "look like old rows that were updated or copied, and are not published; `pillion outbox republish --id ID` sends one"
             }
             Risk::Superseded => "are not published, because their compacted topic has a later event of their key",
             Risk::Reordered => {

@@ -108,7 +108,7 @@ fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding 
 fn advice(time: Option<String>) -> String {
     let restore = match time {
         Some(time) => format!("`pillion restore --at {time}`"),
-        None => "`pillion restore --at` with a time just before the database's recovery point".to_owned(),
+        None => "`pillion restore --at TIME` with a time just before the database's recovery point".to_owned(),
     };
     format!(
         "The topics have events that the database lacks. If you restored it to undo them, stop pillion, move its data \

@@ -60,7 +60,7 @@ impl Snapshots {
         let is_taken_over = is_taken_over && stored.is_none();
         if is_taken_over && options.reads_tables() {
             tracing::info!(
-                "the slot was taken over, so existing rows are not published. Use `pillion cdc snapshot` if the previous connector had not finished its snapshot"
+                "the slot was taken over, so existing rows are not published. Use `pillion cdc snapshot TABLE` if the previous connector had not finished its snapshot"
             );
         }
         let snapshotter =

@@ -274,7 +274,7 @@ fn log_added(config: &ConnectorConfig, table: &TableName, is_running: bool) {
     let publication = &config.publication;
     match is_running && !config.capture.snapshot.reads_tables() {
         true => {
-            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot` to publish its rows")
+            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot {table}` to publish its rows")
         }
         false => {
             tracing::info!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream")
