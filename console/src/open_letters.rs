@@ -16,6 +16,7 @@ const RECOUNT_INTERVAL: Duration = Duration::from_secs(15);
 /// Counts when a connector starts a session or writes a letter, and periodically while letters are open.
 pub(crate) async fn keep_counting(watched: Watched) {
     let mut last = BTreeMap::<String, ((u64, u64), Option<Instant>)>::new();
+    let mut counted_open = BTreeMap::new();
     loop {
         let started = Instant::now();
         let connectors = watched.connectors();
@@ -28,7 +29,10 @@ pub(crate) async fn keep_counting(watched: Watched) {
                 // Letters may be open from a run with another `on.error`.
                 None => is_open || seen.state != State::Starting,
             };
-            if !is_due {
+            // A request has updated the number, so another letter may be the oldest now.
+            let is_updated =
+                counted_open.get(&connector.name).is_some_and(|it| *it != watched.open_letters(&connector.name));
+            if !is_due && !is_updated {
                 continue;
             }
             let sharing = connectors
@@ -46,6 +50,7 @@ pub(crate) async fn keep_counting(watched: Watched) {
                 tracing::warn!("the open dead letters are not counted: {reason}");
             }
             watched.set_letters(&connector.name, counted);
+            counted_open.insert(connector.name.clone(), watched.open_letters(&connector.name));
             last.insert(connector.name.clone(), (counters, repeats.then(|| Instant::now() + RECOUNT_INTERVAL)));
         }
         // A large topic takes at most a tenth of the time.

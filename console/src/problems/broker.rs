@@ -118,8 +118,10 @@ fn of_replica_set(set: &ReplicaSetStatus) -> Option<Problem> {
         causes.push("fewer members have joined than min.insync.replicas requires".to_owned());
     }
     if set.would_lose_records {
-        causes
-            .push("some cannot be copied, so repair the disk or give them up with `pillion cluster elect`".to_owned());
+        causes.push(
+            "some cannot be copied, so repair the disk or give them up with `pillion cluster elect NODE --unclean`"
+                .to_owned(),
+        );
     }
     causes.extend(set.arbiter_problem.clone());
     if set.leader.is_none() || set.commits_blocked || set.members.len() - missing.len() < set.min_in_sync_replicas {

@@ -48,7 +48,7 @@ codes! {
         "Run `pillion outbox audit --repair`, and check other producers' records.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
         "Retention deleted records that an active group had not read. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",
-        "Raise the retention or fix its consumers. `pillion outbox republish` sends events again, to every group.";
+        "Raise the retention or fix its consumers. `pillion outbox republish --help` shows how to send events again, to every group.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
         "Correct that node's `--cluster`. If the set should have its data, follow the steps in that node's log.";
@@ -56,8 +56,8 @@ codes! {
         "The broker could not create a topic of `declared.topics`, or add its partitions.",
         "Remove the cause or correct the entry, and restart pillion.";
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
-        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits.",
-        "Start or fix its consumers, or delete the group if it is unused.";
+        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. With `ui.stuck.time.ms`, a group without members is listed only if it is a service's, and is then critical.",
+        "Start or fix its consumers. If the group was renamed or is no longer used, run `pillion group delete NAME`.";
     ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
         "In the last hour, a `read_uncommitted` or kafka-go consumer fetched records of an aborted transaction.",
         "Set `isolation.level=read_committed` in the consumer, or restart pillion with `transaction.visibility=committed`. Only the second works for kafka-go.";
@@ -104,8 +104,8 @@ codes! {
     TIMERS_STALLED = "timers-stalled", Critical, "scheduled events are not released",
         "For 30 s, an error has prevented releases, or an event has been due and none was released.",
         "Remove the error, or end the transaction that locks the event's row.";
-    TIMERS_REJECTED = "timers-rejected", Warning, "the outbox rejected scheduled events",
-        "The outbox rejected scheduled events.",
+    TIMERS_REJECTED = "timers-rejected", Critical, "the outbox rejected scheduled events",
+        "The outbox rejected scheduled events. It is critical once it has been listed for `ui.stuck.time.ms`.",
         "Delete them, or fix the cause and set their error to NULL, unless it says that they will be retried.";
     SUBSCRIPTION_FAILED = "subscription-failed", Critical, "failed",
         "An error stopped the subscription, or one of its topics was deleted.",
@@ -115,23 +115,24 @@ codes! {
         "Check its database, its workers and the broker.";
     TOPIC_MISSING = "topic-missing", Warning, "waits for a topic",
         "A topic that a subscription names has not existed for three minutes.",
-        "Correct its name in `topics`, or run `pillion topic create` if it has had no event yet.";
-    EVENTS_FAILING = "events-failing", Warning, "handlers fail",
-        "A subscription's handler has failed for an event.",
-        "Run `pillion subscription failing`, then fix the handler or discard the events.";
-    EVENTS_UNHANDLED = "events-unhandled", Warning, "events wait for a worker",
-        "The same event has been a subscription's oldest for five minutes.", "Start or fix the workers.";
+        "Correct its name in `topics`, or run `pillion topic create TOPIC` if it has had no event yet.";
+    EVENTS_FAILING = "events-failing", Critical, "handlers fail",
+        "A subscription's handler has failed for an event. It is critical once the event has waited for `ui.stuck.time.ms`.",
+        "Run `pillion subscription failing NAME` to see the errors, and how to discard an event. After you have fixed the cause, run `pillion subscription retry NAME --all`.";
+    EVENTS_UNHANDLED = "events-unhandled", Critical, "events wait for a worker",
+        "The same event has been a subscription's oldest for five minutes. It is critical once that event has waited for `ui.stuck.time.ms`.",
+        "Start or fix the workers. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event, and so its key, for a minute.", "Give the handler a timeout.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
         "An earlier release installed the subscription's functions. They keep working.",
-        "Run `pillion subscription init NAME --apply`, or omit `--apply` to print a migration.";
+        "Run `pillion subscription init NAME --apply` as their owner or an administrator, or omit `--apply` to print a migration.";
     TABLES_EXPOSED = "tables-exposed", Warning, "anonymous roles can use pillion's tables",
         "PUBLIC, `anon`, `anonymous`, `web_anon` or `authenticated` can use an outbox, or received or scheduled events.",
         "Run the `REVOKE` that `pillion doctor` prints.";
-    DEAD_LETTERS_OPEN = "dead-letters-open", Warning, "dead letters are open",
-        "A connector's dead letter is neither replayed nor dismissed.",
-        "Run `pillion dead-letter list`, then replay or dismiss them.";
+    DEAD_LETTERS_OPEN = "dead-letters-open", Critical, "dead letters are open",
+        "A connector's dead letter is neither replayed nor dismissed. It is critical once it has waited for `ui.stuck.time.ms`.",
+        "Run `pillion dead-letter list` to see the causes. Publish the oldest with `pillion dead-letter replay POSITION`, adding `--column COLUMN=VALUE` to correct it, or give it up with `pillion dead-letter dismiss POSITION`.";
     DEAD_LETTERS_UNKNOWN = "dead-letters-unknown", Warning, "its dead letters cannot be counted",
         "The letters or their states cannot be read.", "Check the connector's ACLs, and run `pillion dead-letter list`.";
     WAL_RETAINED = "wal-retained", Critical, "PostgreSQL retains much WAL for it",
@@ -139,10 +140,10 @@ codes! {
         "Get the connector streaming, end long transactions, or raise the limit. For a backup's copy, run `pillion backup now`.";
     SLOT_ABANDONED = "slot-abandoned", Warning, "nothing uses it",
         "A slot named `pillion` or `pillion_*` is not configured and has been idle for three minutes, or no backup renews a copy.",
-        "Start its connector, or drop the slot.";
+        "If a stopped connector or a restore needs it, start that. Otherwise run `pillion remove connector CONNECTOR` with an administrator's database URL.";
     SUBSCRIPTION_MISSING = "subscription-missing", Warning, "nothing fills it",
         "A table of received events is not configured, and has had no subscription for three minutes.",
-        "Add a `[subscription.NAME]` section, start the process that has one, or drop the subscription's tables.";
+        "If the service still needs events, add its section again or start its process. Otherwise run `pillion remove subscription SUBSCRIPTION` with an administrator's database URL.";
     TIMERS_UNCONFIGURED = "timers-unconfigured", Critical, "nothing releases its events",
         "A table of scheduled events is not configured. It is critical once an event for a configured outbox is three minutes late.",
         "Run a connector of that outbox with `schedule.table` set to it. For an archive, run `COMMENT ON TABLE … IS NULL`.";

@@ -9,6 +9,7 @@ use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
 use super::codes::{SLOT_ABANDONED, SUBSCRIPTION_MISSING, TABLES_EXPOSED, TIMERS_UNCONFIGURED, WAL_RETAINED};
+use super::groups::SUBSCRIPTION_PREFIX;
 use super::problem::{Problem, Subject};
 use crate::watched::Watched;
 
@@ -95,8 +96,38 @@ impl DatabaseUsers<'_> {
             None => slot.idle_seconds,
         };
         let problem = SLOT_ABANDONED.of(&Subject::named("slot", &slot.name), retention(database, slot));
+        if let Some(name) = self.former_connector(&slot.name) {
+            return once_idle(problem.filled("CONNECTOR", name), idle_seconds);
+        }
         let fix = "If a stopped connector or a restore needs it, start that. Otherwise run";
         once_idle(problem.with_fix(format!("{fix} `SELECT pg_drop_replication_slot('{}')`.", slot.name)), idle_seconds)
+    }
+
+    /// The section from which a slot or its original has its default name, unless a configured connector uses either.
+    fn former_connector<'s>(&self, slot: &'s str) -> Option<&'s str> {
+        let original = slot.rsplit_once("_backup_").map(|(start, _)| start).filter(|it| is_copy_of(it, slot));
+        let name = original.unwrap_or(slot).strip_prefix("pillion_").filter(|name| !name.starts_with("spare_"))?;
+        let uses_it = |(section, config): &(&str, &ConnectorConfig)| {
+            *section == name || config.slot == slot || is_copy_of(&config.slot, slot)
+        };
+        (!self.connectors.iter().any(uses_it)).then_some(name)
+    }
+
+    /// The problem of a table of received events that no section names.
+    fn without_subscription(&self, database: &Inventory, table: &Table) -> Problem {
+        let name = table.qualified().to_string();
+        let detail = format!("no running subscription delivers to {name} in {}", database.address);
+        let problem = SUBSCRIPTION_MISSING.of(&Subject::named("table", &name), detail);
+        if let Some(subscription) = &table.subscription {
+            let group = format!("{SUBSCRIPTION_PREFIX}{subscription}");
+            return problem.filled("SUBSCRIPTION", subscription).revealing(None, Some(&group));
+        }
+        // The table was never used, so the command finds it through a section of the same database.
+        let connectors = self.connectors.iter().map(|(name, config)| (*name, &config.postgres));
+        let mut sections = connectors.chain(self.subscriptions.iter().map(|it| (it.name.as_str(), &it.postgres)));
+        let section = sections.find(|(_, url)| reaches(url, database)).map_or("", |(name, _)| name);
+        let fix = SUBSCRIPTION_MISSING.fix.replace("SUBSCRIPTION", "SUBSCRIPTION --table NAME");
+        problem.with_fix(fix).filled("SUBSCRIPTION", section)
     }
 
     fn unserved(&self, database: &Inventory, table: &Table) -> Option<Problem> {
@@ -106,8 +137,7 @@ impl DatabaseUsers<'_> {
             if self.subscriptions.iter().any(|config| config.table == name && reaches(&config.postgres, database)) {
                 return None;
             }
-            let detail = format!("no running subscription delivers to {name} in {address}");
-            return once_idle(SUBSCRIPTION_MISSING.of(&subject, detail), table.idle_seconds);
+            return once_idle(self.without_subscription(database, table), table.idle_seconds);
         };
         if self.connectors_of(database).any(|config| table.is_released_by(config, &database.tables)) {
             return None;
@@ -116,7 +146,9 @@ impl DatabaseUsers<'_> {
         let is_overdue = table.idle_seconds.is_some_and(is_long);
         let events = if is_overdue { "overdue events" } else { "the scheduled events" };
         let detail = format!("{name} in {address} holds {events} for {outbox}");
-        (is_own || is_overdue).then(|| TIMERS_UNCONFIGURED.of(&subject, detail).critical_if(is_own && is_overdue))
+        let fix = TIMERS_UNCONFIGURED.fix.replace('…', &table.quoted());
+        (is_own || is_overdue)
+            .then(|| TIMERS_UNCONFIGURED.of(&subject, detail).with_fix(fix).critical_if(is_own && is_overdue))
     }
 
     fn exposed(&self, database: &Inventory) -> Option<Problem> {

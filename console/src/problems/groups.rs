@@ -8,8 +8,12 @@ use pillion_broker::internal::{Backlog, GroupBacklog, visit_backlogs};
 use pillion_cdc::internal::subscription::SubscriptionState::{Degraded, Delivering, Standby};
 
 use super::problem::age;
+use super::service_groups::Check;
 use super::{Problem, Subject, codes};
 use crate::watched::Watched;
+
+/// The start of the name of the group to which a subscription copies its offsets.
+pub(super) const SUBSCRIPTION_PREFIX: &str = "pillion-subscription-";
 
 /// Longer than the usual intervals between commits, which is 60 s in Kafka Connect.
 const WARNING_TIME: Duration = Duration::from_secs(90);
@@ -52,6 +56,8 @@ struct Wait {
 pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) -> Vec<Problem> {
     let Some(broker) = watched.broker() else { return Vec::new() };
     let (subscriptions, mut problems) = (watched.subscriptions(), Vec::new());
+    let mut presence = watched.checks().service_groups.lock();
+    let mut services = Check::begin(watched, &mut presence, now);
     visit_backlogs(&broker, &mut |mut group| {
         // A subscription commits without joining its group. In its other states, it reports its own problem.
         if let Some(own) = subscriptions.iter().find(|it| it.config.group() == *group.name) {
@@ -59,14 +65,43 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
             group.has_members = matches!(own.status.snapshot().state, Delivering | Degraded | Standby);
             group.partitions.retain(|it| group.has_members && includes(&it.topic));
         }
-        if let Some(problem) = positions.problem(&group, now) {
+        let mut problem = positions.problem(&group, now);
+        if let Some(name) = group.name.strip_prefix(SUBSCRIPTION_PREFIX) {
+            problem = problem.map(|problem| of_subscription(problem, name, group.has_members, watched));
+        } else if let Some(services) = &mut services {
+            // A job or a one-off consumer is expected to have no members.
+            let of_members = if group.has_members { problem } else { None };
+            problem = services.problem(&group).or(of_members);
+        }
+        if let Some(problem) = problem {
             problems.push(problem);
             problems.sort_by_key(|problem| problem.severity);
             problems.truncate(PROBLEMS_MAX);
         }
     });
     positions.end_check();
+    if let Some(services) = services {
+        services.end(&broker);
+    }
     problems
+}
+
+/// Replaces the advice to delete the group, which would leave the subscription's tables.
+fn of_subscription(problem: Problem, name: &str, is_running: bool, watched: &Watched) -> Problem {
+    if is_running {
+        return problem;
+    }
+    let has_connector = watched.connectors().iter().any(|it| [name, "default"].contains(&&*it.name));
+    let fix = "Start the process that runs this subscription. If you have removed it, run `pillion remove PART SERVICE` with an \
+               administrator's database URL.";
+    problem.with_fix(fix).filled("PART", if has_connector { "subscription" } else { "service" }).filled("SERVICE", name)
+}
+
+/// Removes the problem of a former subscription's group if its table is listed.
+pub(super) fn hide_explained(problems: &mut Vec<Problem>) {
+    let tables = problems.iter().filter(|it| it.code == codes::SUBSCRIPTION_MISSING.name);
+    let groups = Vec::from_iter(tables.map(|it| it.reveals.group.clone()));
+    problems.retain(|it| it.code != codes::GROUP_STALLED.name || !groups.contains(&it.reveals.group));
 }
 
 impl Positions {
@@ -87,6 +122,8 @@ impl Positions {
         if let Cause::OpenTransaction(_) = cause {
             problem = problem
                 .with_fix("An open Kafka transaction holds them back. Restart its producer, or wait for its timeout.");
+        } else if group.has_members {
+            problem = problem.with_fix("Fix or restart its consumers. `pillion group describe NAME` lists them.");
         }
         Some(problem.critical_if(is_critical).revealing(Some(topic), Some(&group.name)))
     }

@@ -15,8 +15,13 @@ pub fn of_loss(Loss { id, kind, topic, group, time_ms, detail }: &Loss, now_ms: 
     let subject = group.as_ref().map_or(Subject::only("broker"), |group| Subject::named("group", group));
     let time = if *time_ms > 0 { format!("{} ago", age_of(*time_ms, now_ms)) } else { "at an unknown time".to_owned() };
     let place = topic.as_ref().map(|topic| format!(", in {topic}")).unwrap_or_default();
-    code.of(&subject, format!("{time}{place}. {detail}"))
+    let mut problem = code
+        .of(&subject, format!("{time}{place}. {detail}"))
         .critical_if(*kind != LossKind::Unattended)
         .revealing(topic.as_deref(), group.as_deref())
-        .until_dismissed(id)
+        .until_dismissed(id);
+    if *kind == LossKind::Unattended && group.is_some() {
+        problem.fix += &subject.complete(" If the group is no longer used, `pillion group delete NAME` is enough.");
+    }
+    problem
 }

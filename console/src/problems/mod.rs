@@ -10,6 +10,7 @@ mod backups;
 mod broker;
 mod certificates;
 pub mod codes;
+pub mod commands;
 mod connectors;
 mod database;
 mod delays;
@@ -17,6 +18,7 @@ mod groups;
 mod letters;
 mod losses;
 mod problem;
+mod service_groups;
 mod subscriptions;
 mod timers;
 
@@ -37,6 +39,8 @@ use crate::watched::Watched;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const INSPECTION_INTERVAL: Duration = Duration::from_secs(60);
+/// A person who has fixed a problem waits to see it disappear.
+const REINSPECTION_INTERVAL: Duration = Duration::from_secs(15);
 const STARTING_INTERVAL: Duration = Duration::from_millis(100);
 /// An older verdict means that the checks hang, as they may on a failing disk.
 const VERDICT_AGE_MAX: Duration = Duration::from_secs(60);
@@ -49,6 +53,7 @@ const STALL_TIME: Duration = Duration::from_secs(30);
 pub(crate) struct Checks {
     delays: Mutex<delays::Delays>,
     groups: Mutex<groups::Positions>,
+    service_groups: Mutex<service_groups::Presence>,
     reported: Mutex<BTreeMap<&'static str, Vec<Problem>>>,
     /// The time of the last check, if it found nothing critical.
     passed_at: Mutex<Option<Instant>>,
@@ -63,6 +68,7 @@ pub fn report(watched: &Watched, source: &'static str, problems: Vec<Problem>) {
 pub fn check(watched: &Watched, now: Instant) -> Vec<Problem> {
     report(watched, "groups", groups::check(watched, &mut watched.checks().groups.lock(), now));
     subscriptions::record_losses(watched);
+    subscriptions::share_deletions(watched);
     let problems = list(watched, now);
     if let Some(set) = watched.replica_set() {
         // Members would otherwise keep each other's problem alive.
@@ -88,8 +94,10 @@ pub(crate) async fn keep_inspecting(watched: Watched) {
     loop {
         tokio::time::sleep(interval).await;
         report(&watched, "certificates", tokio::task::spawn_blocking(certificates::check).await.unwrap_or_default());
-        report(&watched, "databases", database::check(&watched).await);
-        interval = INSPECTION_INTERVAL.min(interval * 2);
+        let hazards = database::check(&watched).await;
+        let limit = if hazards.is_empty() { INSPECTION_INTERVAL } else { REINSPECTION_INTERVAL };
+        report(&watched, "databases", hazards);
+        interval = limit.min(interval * 2);
     }
 }
 
@@ -110,12 +118,13 @@ pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
         conditions.extend(connectors::check(&connector, watched, now_ms));
         conditions.extend(timers::check(&connector, watched));
     }
-    conditions.extend(watched.subscriptions().iter().flat_map(|it| subscriptions::check(it, watched)));
+    conditions.extend(watched.subscriptions().iter().flat_map(|it| subscriptions::check(it, watched, now)));
     conditions.extend(watched.backups().iter().flat_map(|it| backups::problems(it, now_ms)));
     conditions.extend(watched.empty_directory().map(of_empty_directory));
-    conditions.extend(letters::check(watched));
+    conditions.extend(letters::check(watched, now_ms));
     conditions.extend(checks.reported.lock().values().flatten().cloned());
     let mut problems = delays.apply(conditions, now);
+    groups::hide_explained(&mut problems);
     problems.sort_by(|one, other| (one.severity, &one.code).cmp(&(other.severity, &other.code)));
     let has_passed = !is_starting && problems.iter().all(|problem| problem.severity != Severity::Critical);
     *checks.passed_at.lock() = has_passed.then_some(now);

@@ -7,6 +7,7 @@ use pillion_trace_context::redact;
 use serde::{Deserialize, Serialize};
 
 use super::codes::Code;
+use super::commands;
 
 const NAME_BYTES_MAX: usize = 300;
 const DETAIL_BYTES_MAX: usize = 3000;
@@ -49,6 +50,18 @@ impl Subject {
     /// One of several parts.
     pub fn named(kind: &str, name: &str) -> Self {
         Self { kind: kind.to_owned(), name: Some(shortened(name, NAME_BYTES_MAX)) }
+    }
+
+    /// Completes the commands in a text about this part. `NAME` stands for its name.
+    pub fn complete(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        if let Some(name) = &self.name {
+            text = commands::filled(&text, "NAME", name);
+            if self.kind == "connector" {
+                text = commands::for_connector(&text, name);
+            }
+        }
+        commands::with_files(&text)
     }
 }
 
@@ -110,8 +123,8 @@ impl Code {
             severity: self.severity,
             subject: subject.clone(),
             summary: self.summary.to_owned(),
-            detail: shortened(&redact::text(detail.as_ref()), DETAIL_BYTES_MAX),
-            fix: self.fix.to_owned(),
+            detail: subject.complete(&shortened(&redact::text(detail.as_ref()), DETAIL_BYTES_MAX)),
+            fix: subject.complete(self.fix),
             loss_id: None,
             delay: None,
             reveals: Reveals::default(),
@@ -140,7 +153,12 @@ impl Problem {
     /// Replaces the usual fix.
     #[must_use]
     pub fn with_fix(self, fix: impl Into<String>) -> Self {
-        Self { fix: fix.into(), ..self }
+        Self { fix: self.subject.complete(&fix.into()), ..self }
+    }
+
+    /// Replaces a placeholder in the commands of the fix.
+    pub(super) fn filled(self, placeholder: &str, value: &str) -> Self {
+        Self { fix: commands::filled(&self.fix, placeholder, value), ..self }
     }
 
     /// Lists it once it has lasted for `time` without a change of `progress`.
@@ -154,7 +172,8 @@ impl Problem {
     }
 
     pub(super) fn until_dismissed(self, id: &str) -> Self {
-        Self { fix: format!("{} Then run `pillion dismiss {id}`.", self.fix), loss_id: Some(id.to_owned()), ..self }
+        let fix = commands::with_files(&format!("{} Then run `pillion dismiss {id}`.", self.fix));
+        Self { fix, loss_id: Some(id.to_owned()), ..self }
     }
 
     /// Shows its subject and cause only to users who may describe this topic and group.
@@ -181,7 +200,12 @@ pub(super) fn age(time: Duration) -> String {
 
 /// The [`age`] of a time in milliseconds since 1970.
 pub(super) fn age_of(time_ms: i64, now_ms: i64) -> String {
-    age(Duration::from_millis(now_ms.saturating_sub(time_ms).try_into().unwrap_or(0)))
+    age(time_since(time_ms, now_ms))
+}
+
+/// It is zero for a time in the future.
+pub(super) fn time_since(time_ms: i64, now_ms: i64) -> Duration {
+    Duration::from_millis(now_ms.saturating_sub(time_ms).try_into().unwrap_or(0))
 }
 
 fn shortened(text: &str, bytes_max: usize) -> String {

@@ -1,9 +1,10 @@
 //! The problems of a subscription and of its workers.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use pillion_broker::internal::deleted_topic_ends;
 use pillion_broker::internal::losses::record_expired;
-use pillion_cdc::internal::subscription::{Queue, SubscriptionSnapshot, SubscriptionState};
+use pillion_cdc::internal::subscription::{Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState};
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
@@ -14,13 +15,61 @@ const WORKER_TIME: Duration = Duration::from_secs(300);
 /// A topic is usually created by its first event.
 const TOPIC_TIME: Duration = Duration::from_secs(180);
 const HANDLER_TIME: Duration = Duration::from_secs(60);
+/// The longest pause of workers that are draining a backlog, such as a job that runs every minute.
+const PAUSE_TIME: Duration = Duration::from_secs(120);
+/// The time after a start in which running workers are seen to take an old event.
+const OBSERVATION_TIME: Duration = Duration::from_secs(10);
+/// An event of an old backlog may fail a few times before it counts as stuck. These attempts take 15 seconds.
+const STUCK_ATTEMPTS: i32 = 5;
 
-pub(super) fn check(WatchedSubscription { config, status }: &WatchedSubscription, watched: &Watched) -> Vec<Problem> {
+/// The facts by which old events are judged.
+#[derive(Clone, Copy)]
+pub(super) struct Waiting {
+    pub(super) stuck_time: Duration,
+    /// The time since the oldest event last left the table; `None` if this process has not seen that happen.
+    pub(super) since_advance: Option<Duration>,
+}
+
+impl Waiting {
+    /// If events are stuck, the time for which that must be observed before it is critical.
+    fn stuck_after(self, queue: &Queue) -> Option<Duration> {
+        let is_old = |event: &QueuedEvent| Duration::from_millis(event.age_ms) >= self.stuck_time;
+        let oldest = queue.oldest.as_ref().filter(|event| is_old(event))?;
+        if queue.failing_events.iter().chain([oldest]).any(|event| is_old(event) && event.attempts >= STUCK_ATTEMPTS) {
+            return Some(Duration::ZERO);
+        }
+        // A slow handler may be working on the backlog.
+        let pause = if queue.holder.is_some() { self.stuck_time } else { PAUSE_TIME.min(self.stuck_time) };
+        match (self.since_advance, &queue.holder) {
+            (Some(time), _) => (time >= pause).then_some(Duration::ZERO),
+            (None, Some(holder)) if holder.held_ms.is_none_or(|ms| Duration::from_millis(ms) < pause) => {
+                Some(PAUSE_TIME)
+            }
+            (None, _) => Some(OBSERVATION_TIME),
+        }
+    }
+}
+
+pub(super) fn check(
+    WatchedSubscription { config, status }: &WatchedSubscription,
+    watched: &Watched,
+    now: Instant,
+) -> Vec<Problem> {
     let mut seen = status.snapshot();
     seen.error = seen.error.map(|error| watched.shown_error(&error));
     let blocker =
         if watched.permits(Role::Administrator) { seen.queue.as_ref().and_then(Queue::blocker) } else { None };
-    problems(&Subject::named("subscription", &config.name), &seen, blocker, !config.is_implicit)
+    let since_advance = seen.advanced_at.map(|time| now.duration_since(time));
+    let waiting = watched.stuck_time().map(|stuck_time| Waiting { stuck_time, since_advance });
+    problems(&Subject::named("subscription", &config.name), &seen, blocker, !config.is_implicit, waiting)
+}
+
+/// Lets the subscriptions find out that a deleted topic had no undelivered event, so that they do not report it.
+pub(super) fn share_deletions(watched: &Watched) {
+    for subscription in watched.subscriptions() {
+        let Some(broker) = watched.broker() else { return };
+        subscription.status.deletions.set_lookup(move |topic_id| deleted_topic_ends(&broker, topic_id));
+    }
 }
 
 /// Keeps a subscription's gap listed after its reset. The broker cannot see it if the group had long stopped committing.
@@ -41,6 +90,7 @@ pub(super) fn problems(
     seen: &SubscriptionSnapshot,
     blocker: Option<String>,
     needs_worker: bool,
+    waiting: Option<Waiting>,
 ) -> Vec<Problem> {
     let progress = seen.delivered + seen.duplicates;
     let stalled = |detail: &str| codes::SUBSCRIPTION_STALLED.of(subject, detail);
@@ -54,7 +104,7 @@ pub(super) fn problems(
         }
         SubscriptionState::Delivering => Vec::from_iter(seen.missing_topics.iter().map(|topic| {
             let missing = codes::TOPIC_MISSING.of(subject, format!("{topic} does not exist"));
-            missing.revealing(Some(topic), None).after(TOPIC_TIME, 0)
+            missing.filled("TOPIC", topic).revealing(Some(topic), None).after(TOPIC_TIME, 0)
         })),
         SubscriptionState::Full | SubscriptionState::Standby => Vec::new(),
     };
@@ -67,11 +117,16 @@ pub(super) fn problems(
     if let Some(holder) = &queue.holder {
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));
     }
-    if queue.failing > 0 {
-        problems.push(codes::EVENTS_FAILING.of(subject, events(queue.failing, "failing")));
-    } else if needs_worker && let Some(oldest) = &queue.oldest {
-        let unhandled = codes::EVENTS_UNHANDLED.of(subject, events(queue.pending, "pending"));
-        problems.push(unhandled.after(WORKER_TIME, oldest.seq.cast_unsigned()));
+    let Some(oldest) = &queue.oldest else { return problems };
+    let seq = oldest.seq.cast_unsigned();
+    let failing = || codes::EVENTS_FAILING.of(subject, events(queue.failing, "failing"));
+    let unhandled = || codes::EVENTS_UNHANDLED.of(subject, events(queue.pending, "pending"));
+    match waiting.and_then(|waiting| waiting.stuck_after(queue)) {
+        Some(time) if queue.failing > 0 => problems.push(failing().warning_for(time, seq)),
+        None if queue.failing > 0 => problems.push(failing().critical_if(false)),
+        _ if !needs_worker => {}
+        Some(time) => problems.push(unhandled().after(time, seq)),
+        None => problems.push(unhandled().critical_if(false).after(WORKER_TIME, seq)),
     }
     problems
 }

@@ -108,7 +108,7 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
             let (table, (released, failed, failures, overdue, error)) = ("t".parse().unwrap(), Default::default());
             let mut status = ScheduleStatus { table, released, waiting: 9, failed, failures, overdue, error };
             change(&mut status, second);
-            timers::problems(&subject(), &status)
+            timers::problems(&subject(), &status, None)
         })
     };
     assert_eq!(timers(|_, _| {}), NONE);
@@ -129,7 +129,7 @@ fn a_subscription_is_a_problem_unless_its_events_move() {
             let queue = json!({ "pending": 9, "failing": failing, "oldest": oldest, "failingEvents": [] });
             let queue = serde_json::from_value(queue).unwrap();
             let seen = SubscriptionSnapshot { state, queue, delivered: second * rate, ..Default::default() };
-            subscriptions::problems(&subject(), &seen, None, true)
+            subscriptions::problems(&subject(), &seen, None, true, None)
         })
     };
     assert_eq!(subscription(SubscriptionState::Full, 1, 0), NONE);
@@ -142,6 +142,34 @@ fn a_subscription_is_a_problem_unless_its_events_move() {
         subscription(SubscriptionState::Full, 0, 0),
         ["300: critical subscription-stalled, warning events-unhandled"]
     );
+}
+
+/// The oldest event has waited for `age` seconds at the start. Workers take it at the end of each `period`.
+fn backlog(age: u64, period: u64, attempts: u64) -> Vec<String> {
+    changes(|second| {
+        let oldest = json!({
+            "seq": second / period, "topic": "t", "partition": 0, "offset": 0, "attempts": attempts,
+            "ageMs": (age + second) * 1000, "retryInMs": 0,
+        });
+        let queue = json!({ "pending": 9, "failing": attempts.min(1), "oldest": oldest, "failingEvents": [] });
+        let queue = serde_json::from_value(queue).unwrap();
+        let seen = SubscriptionSnapshot { state: SubscriptionState::Delivering, queue, ..Default::default() };
+        let since_advance = (second >= period).then_some(Duration::from_secs(second % period));
+        let waiting = subscriptions::Waiting { stuck_time: Duration::from_secs(900), since_advance };
+        subscriptions::problems(&subject(), &seen, None, true, Some(waiting))
+    })
+}
+
+#[test]
+fn an_old_event_is_critical_unless_its_backlog_is_draining() {
+    let never = u64::MAX;
+    assert_eq!(backlog(0, never, 0), ["300: warning events-unhandled", "900: critical events-unhandled"]);
+    assert_eq!(backlog(0, never, 9), ["0: warning events-failing", "900: critical events-failing"]);
+    assert_eq!(backlog(86_400, never, 0), ["10: critical events-unhandled"]);
+    assert_eq!(backlog(86_400, never, 9), ["0: critical events-failing"]);
+    assert_eq!(backlog(86_400, 5, 0), NONE);
+    assert_eq!(backlog(0, 60, 0), NONE);
+    assert_eq!(backlog(86_400, 5, 1), ["0: warning events-failing"]);
 }
 
 fn broker(change: impl Fn(&mut broker::Facts)) -> Vec<String> {
@@ -276,7 +304,10 @@ fn skipped_rows_and_a_missing_topic_are_warnings() {
         missing_topics: vec!["t".into()],
         ..Default::default()
     };
-    assert_eq!(changes(|_| subscriptions::problems(&subject(), &seen, None, true)), ["180: warning topic-missing"]);
+    assert_eq!(
+        changes(|_| subscriptions::problems(&subject(), &seen, None, true, None)),
+        ["180: warning topic-missing"]
+    );
 }
 
 #[test]
@@ -286,7 +317,7 @@ fn an_implicit_subscription_needs_no_worker() {
     let queue =
         serde_json::from_value(json!({ "pending": 9, "failing": 0, "oldest": oldest, "failingEvents": [] })).unwrap();
     let seen = SubscriptionSnapshot { state: SubscriptionState::Full, queue, ..Default::default() };
-    assert_eq!(subscriptions::problems(&subject(), &seen, None, false), []);
+    assert_eq!(subscriptions::problems(&subject(), &seen, None, false, None), []);
 }
 
 #[test]

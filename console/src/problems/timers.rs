@@ -1,5 +1,7 @@
 //! The problems of a connector's scheduled events.
 
+use std::time::Duration;
+
 use pillion_cdc::State;
 use pillion_cdc::internal::{ScheduleStatus, schedule_tables};
 
@@ -19,14 +21,14 @@ pub(super) fn check(connector: &WatchedConnector, watched: &Watched) -> Vec<Prob
             status.failures.clear();
         }
         match index {
-            0 => problems(&Subject::named("connector", &connector.name), &status),
-            _ => problems(&Subject::named("table", &status.table.to_string()), &status),
+            0 => problems(&Subject::named("connector", &connector.name), &status, watched.stuck_time()),
+            _ => problems(&Subject::named("table", &status.table.to_string()), &status, watched.stuck_time()),
         }
     };
     schedule_tables(&connector.status).into_iter().enumerate().flat_map(of_table).collect()
 }
 
-pub(super) fn problems(subject: &Subject, status: &ScheduleStatus) -> Vec<Problem> {
+pub(super) fn problems(subject: &Subject, status: &ScheduleStatus, stuck_time: Option<Duration>) -> Vec<Problem> {
     let ScheduleStatus { table, released, failed, failures, overdue, error, .. } = status;
     let mut problems = Vec::new();
     let delay = format!("an event in {table} is overdue by {}", age(*overdue));
@@ -38,7 +40,8 @@ pub(super) fn problems(subject: &Subject, status: &ScheduleStatus) -> Vec<Proble
     }
     if *failed > 0 {
         let example = failures.first().map(|(id, error)| format!(", such as {id}: {error}")).unwrap_or_default();
-        problems.push(codes::TIMERS_REJECTED.of(subject, format!("{table} has {failed} of them{example}")));
+        let rejected = codes::TIMERS_REJECTED.of(subject, format!("{table} has {failed} of them{example}"));
+        problems.push(rejected.warning_for(stuck_time.unwrap_or(Duration::MAX), 0));
     }
     problems
 }

@@ -79,7 +79,13 @@ fn a_table_is_reported_unless_this_process_or_another_serves_it() {
         ("t", Some("other.outbox"), Some(30), ""),
         ("t", Some("other.outbox"), Some(600), "warning timers-unconfigured table public.t"),
     ] {
-        let table = Table { schema: "public".into(), name: name.into(), outbox: outbox.map(Into::into), idle_seconds };
+        let table = Table {
+            schema: "public".into(),
+            name: name.into(),
+            outbox: outbox.map(Into::into),
+            idle_seconds,
+            subscription: None,
+        };
         let database = Inventory { tables: vec![table], ..primary([]) };
         let setting = if name == "t" { "none" } else { "timers" };
         assert_eq!(found(&[("schedule.table", setting)], Vec::new(), &[database]), expected);
@@ -89,8 +95,13 @@ fn a_table_is_reported_unless_this_process_or_another_serves_it() {
 #[test]
 fn a_second_table_for_the_same_outbox_is_reported() {
     let outbox = || Some("public.outbox".into());
-    let table =
-        |name: &str| Table { schema: "public".into(), name: name.into(), outbox: outbox(), idle_seconds: Some(0) };
+    let table = |name: &str| Table {
+        schema: "public".into(),
+        name: name.into(),
+        outbox: outbox(),
+        idle_seconds: Some(0),
+        subscription: None,
+    };
     let database = Inventory { tables: vec![table("timers"), table("old")], ..primary([]) };
     assert_eq!(
         found(&[("schedule.table", "timers")], Vec::new(), &[database]),
