@@ -14,6 +14,7 @@ mod cluster;
 mod cluster_access;
 mod config;
 mod configured;
+mod confirmation;
 mod connectors;
 mod consume;
 mod dead_letter;
@@ -35,8 +36,10 @@ mod password;
 mod process;
 mod produce;
 mod profile;
+mod project;
 mod quota;
 mod recover;
+mod remove;
 mod replica_set;
 mod report;
 mod restore;
@@ -58,6 +61,7 @@ use std::ffi::OsString;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use pillion_console::internal::problems::commands;
 
 /// A small Kafka-compatible broker with a PostgreSQL connector for transactional outboxes and table changes.
 #[derive(Debug, Parser)]
@@ -69,12 +73,12 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
     arg_required_else_help = true,
     after_help = "\
 Getting started:
-  pillion init                                  write pillion.toml for one or several services
-  pillion dev --config pillion.toml             run it with a local PostgreSQL
+  pillion init            write pillion.toml, which the commands in this folder then read
+  pillion dev             run it with a local PostgreSQL
 
 In production, with DATABASE_URL set:
-  pillion setup --config pillion.toml --apply   create the tables, publications and slots
-  pillion run --config pillion.toml
+  pillion setup --apply   create the tables, publications and slots
+  pillion run
 
 Capturing the changes of ordinary tables:
   pillion run --postgres URL --capture tables --table public.customers --auto-init
@@ -89,6 +93,8 @@ Exit codes:  0 success, 1 failure, 2 invalid command line, 130 interrupted by a 
 pub(crate) struct CommandLine {
     #[command(subcommand)]
     command: Command,
+    #[arg(skip)]
+    files: project::Files,
 }
 
 #[derive(Debug, Subcommand)]
@@ -96,6 +102,7 @@ pub(crate) struct CommandLine {
 enum Command {
     Init(init::Arguments),
     Setup(setup::Arguments),
+    Remove(remove::Arguments),
     Run(run::Arguments),
     Broker(broker::Arguments),
     Cdc(cdc::Arguments),
@@ -163,8 +170,14 @@ impl CommandLine {
     }
 
     fn parse_with(mut command: clap::Command, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
-        let mut matches = command.try_get_matches_from_mut(arguments)?;
-        Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
+        let (mut matches, files) = project::parse(&mut command, arguments, project::Candidate::find().as_ref())?;
+        let parsed = Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
+        Ok(Self { files, ..parsed })
+    }
+
+    /// The text that follows the message if the command fails.
+    pub(crate) fn advice(&self) -> &'static str {
+        self.files.advice()
     }
 
     /// With every command's flags and description.
@@ -176,9 +189,11 @@ impl CommandLine {
 
     /// Does what the command line asks; returns when it is done.
     pub(crate) fn execute(self) -> Result<()> {
+        self.files.announce();
         match self.command {
             Command::Init(arguments) => arguments.execute(),
             Command::Setup(arguments) => arguments.execute(),
+            Command::Remove(arguments) => arguments.execute(),
             Command::Run(arguments) => arguments.execute(),
             Command::Broker(arguments) => arguments.execute(),
             Command::Cdc(arguments) => arguments.execute(),
@@ -228,8 +243,10 @@ pub(crate) fn failure_message(error: &anyhow::Error) -> String {
         }
     }
     let message = format!("pillion: {}{}", causes.join(": "), fixes.concat());
-    text::escaped_lines(&text::without_library_terms(&message))
+    text::escaped_lines(&text::without_library_terms(&commands::with_files(&message)))
 }
 
+#[cfg(test)]
+mod printed_commands;
 #[cfg(test)]
 mod tests;

@@ -42,6 +42,7 @@ pub(crate) use keys::{
     PUBLICATION_NAME, Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys,
     environment_name,
 };
+pub(crate) use layers::variables::{use_variables, value_of as variable};
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use problem::ConfigurationError;
 pub(crate) use process::Process;

@@ -31,12 +31,14 @@ use std::io;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match cli::CommandLine::read().execute() {
+    let command_line = cli::CommandLine::read();
+    let advice = command_line.advice();
+    match command_line.execute() {
         Ok(()) => ExitCode::SUCCESS,
         // `pillion consume … | head`: the reader has seen enough.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            pillion_trace_context::telemetry::write_stderr(&cli::failure_message(&error));
+            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + advice));
             ExitCode::FAILURE
         }
     }

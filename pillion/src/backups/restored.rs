@@ -185,7 +185,7 @@ pub(crate) fn with_advice(error: BackupError) -> anyhow::Error {
     match error {
         BackupError::Missing { .. } | BackupError::Damaged { .. } => {
             anyhow!(
-                "{error}; find a valid backup with `pillion backup verify --all`, and choose it with `pillion restore --backup`"
+                "{error}; find a valid backup with `pillion backup verify --all`, and choose it with `pillion restore --backup NUMBER`"
             )
         }
         error => error.into(),

@@ -132,9 +132,11 @@ impl Cluster {
         else {
             return error.into();
         };
+        let is_project = super::project::Candidate::find().is_some_and(|it| it.is_project);
+        let start = if is_project { "`pillion dev` or `pillion run`" } else { "`pillion broker`" };
         match cause {
             ConnectionError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => anyhow!(
-                "connection refused at {servers}: no broker is listening there. Start one with `pillion broker`, or {address}"
+                "connection refused at {servers}: no broker is listening there. Start one with {start}, or {address}"
             ),
             ConnectionError::Resolve { address: name, .. } => {
                 anyhow!("the host name in {name} cannot be resolved. Correct the name, or {address}")

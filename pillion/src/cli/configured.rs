@@ -8,7 +8,10 @@ use pillion_client::SecurityConfig;
 use super::cluster::{Cluster, ClusterFlags};
 use super::cluster_access::direct;
 use super::flags::{ConfigurationFlags, SourceFlags};
-use crate::config::{self, Configuration, Parts, Process};
+use crate::config::{self, Configuration, Layers, Parts, Process};
+
+/// The host that stands in for a database whose variable is not set.
+pub(super) const UNSET_HOST: &str = "unset.invalid";
 
 pub(super) struct Configured {
     pub(super) process: Process,
@@ -22,11 +25,33 @@ impl Configured {
         source: &SourceFlags,
         flags: &ConfigurationFlags,
     ) -> Result<(Self, Cluster)> {
+        Self::read_with(cluster, source, flags, skip_unset_databases)
+    }
+
+    /// As [`Self::read`], but it fails if a database's variable is not set.
+    pub(super) fn read_complete(
+        cluster: &ClusterFlags,
+        source: &SourceFlags,
+        flags: &ConfigurationFlags,
+    ) -> Result<(Self, Cluster)> {
+        Self::read_with(cluster, source, flags, |_| {})
+    }
+
+    fn read_with(
+        cluster: &ClusterFlags,
+        source: &SourceFlags,
+        flags: &ConfigurationFlags,
+        adjust: fn(&mut Layers),
+    ) -> Result<(Self, Cluster)> {
         let mut configured = Self { process: flags.process(), connectors: Vec::new(), subscriptions: Vec::new() };
-        let layers = flags.command_layers(|layers| {
+        let mut layers = flags.command_layers(|layers| {
             layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
             source.add_to(layers);
         });
+        let is_project = layers.has_newer_defaults();
+        if is_project {
+            adjust(&mut layers);
+        }
         let mut configuration = match Configuration::read(layers, Parts { broker: false, connector: true }) {
             // The environment alone may be meant for something else.
             Err(_) if source.postgres.is_none() && flags.config.is_empty() && flags.set.is_empty() => {
@@ -34,9 +59,12 @@ impl Configured {
             }
             read => read?,
         };
-        let cluster = find_cluster(cluster, &configuration, &configured.process, None)?;
+        // The current profile must not take the place of a project's own broker.
+        let default = is_project.then_some(pillion_cdc::internal::DEFAULT_BOOTSTRAP);
+        let cluster = find_cluster(cluster, &configuration, &configured.process, default)?;
         configuration.direct_connectors(|servers, _| servers.clone_from(&cluster.config.bootstrap_servers));
         configured.subscriptions = configuration.subscriptions.drain(..).map(|it| it.config).collect();
+        configured.subscriptions.retain(|config| config.postgres.host() != UNSET_HOST);
         let nowhere = config::NO_DATABASE.parse::<PostgresUrl>()?.to_string();
         for connector in configuration.connectors {
             let name = source.connector.as_deref().unwrap_or(connector.name()).to_owned();
@@ -46,11 +74,26 @@ impl Configured {
             {
                 config.security = cluster.config.security.clone();
             }
-            if config.postgres.to_string() != nowhere {
+            if config.postgres.to_string() != nowhere && config.postgres.host() != UNSET_HOST {
                 configured.connectors.push((name, config));
             }
         }
         Ok((configured, cluster))
+    }
+}
+
+/// A project's file is read without being named, so its variables must not stop a command that can do without databases.
+fn skip_unset_databases(layers: &mut Layers) {
+    let mut unset = std::collections::BTreeSet::new();
+    layers.replace_databases(|database| {
+        unset.insert(database.unset?);
+        Some(format!("postgresql://nobody@{UNSET_HOST}/{}?use_environment=false", database.name))
+    });
+    if !unset.is_empty() {
+        eprintln!(
+            "warning: databases are skipped, because their variables are not set: {}",
+            Vec::from_iter(unset).join(", ")
+        );
     }
 }
 

@@ -78,7 +78,7 @@ impl ConnectorsFlags {
         if chosen.is_empty() {
             bail!(
                 "this command works only on an outbox, and the connector has capture=tables. To publish a captured \
-                 table's rows again, run `pillion cdc snapshot`"
+                 table's rows again, run `pillion cdc snapshot TABLE`"
             );
         }
         Ok(chosen)

@@ -175,7 +175,7 @@ impl Arguments {
                 Start::Beginning => OffsetReset::Earliest,
                 Start::End => OffsetReset::Latest,
                 _ => anyhow::bail!(
-                    "with --group, --from must be start or end; use `pillion group reset-offsets` for another position"
+                    "with --group, --from must be start or end; see `pillion group reset-offsets --help` for another position"
                 ),
             };
             let topics = self.topics.clone();

@@ -24,7 +24,7 @@ use super::process::{self, Kind};
 use super::text::{Table, escaped, instant, write_json};
 
 /// Where the connector sends rows to unless told otherwise.
-const DEFAULT_TOPIC: &str = "outbox.dead-letter";
+pub(super) const DEFAULT_TOPIC: &str = "outbox.dead-letter";
 
 /// The memory of a listed row apart from its text: a JSON object, or the cells of a table being laid out.
 const ROW_BYTES: usize = 3 << 10;

@@ -36,8 +36,7 @@ const PARTS: Parts = Parts { broker: true, connector: true };
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion dev                                       temporary data, removed on exit
-  pillion dev --config pillion.toml                 a project from `pillion init`
+  pillion dev                                       the project in this folder, or one database
   pillion dev --data-dir ./dev --postgres-port 5433 --otlp-port 4318
   pillion dev --table orders.outbox --table payments.outbox
   pillion dev --capture tables --table 'public.*'   capture the tables that you create
@@ -48,7 +47,7 @@ a dead letter unless you set on.error. Your migrations can create, drop and recr
 With an outbox, the table scheduled_events is ready, and the topics outbox.event.* are delivered
 into received_events by the subscription `dev`, unless you configure subscriptions.
 
-With --config, each database of the file becomes one on the embedded server, and keeps its URL
+Each database of a project or of --config becomes one on the embedded server, and keeps its URL
 across restarts. backup.url, cluster.postgres, bootstrap.servers and advertised.listeners are
 ignored, unless they are given with --set or --keep.
 

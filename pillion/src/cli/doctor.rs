@@ -9,7 +9,7 @@ use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::internal::{inspect_schedule, letters};
-use pillion_console::internal::problems::{DatabaseUsers, Problem, Severity, Subject, of_letters};
+use pillion_console::internal::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
 use serde_json::{Value, json};
 
 use super::connectors::{Chosen, ConnectorsFlags};
@@ -146,6 +146,8 @@ async fn of_connector(
             print(line)
         }
     };
+    let line =
+        |found: &Finding| Line::new(found.check.name(), found.verdict, commands::for_connector(&found.message, name));
     let findings = checks::examine_with(config, &|found| show(&line(found))).await;
     let failed = Vec::from_iter(findings.iter().filter(|it| it.verdict == Verdict::Failed).map(|it| it.check));
     let (state, problems) = report.connector(config).unzip();
@@ -177,7 +179,9 @@ async fn of_connector(
         lines.extend(found.into_iter().map(Line::of));
     }
     if failed.is_empty()
-        && let Some(problem) = of_letters(name, &letters::count(config, &[]).await.map_err(|error| error.to_string()))
+        && let Some(problem) = of_letters(name, &letters::count(config, &[]).await.map_err(|error| error.to_string()), None, 0)
+        // Only the process knows the time after which a letter is critical.
+        && !lines.iter().any(|line| line.has_code_of(&problem) && line.verdict == Verdict::Failed)
     {
         lines.retain(|line| !line.has_code_of(&problem));
         let message = format!("{}; see `pillion dead-letter list` [{}]", problem.detail, problem.code);
@@ -255,10 +259,6 @@ async fn check_arbiter(url: &str, name: &str) -> Result<String> {
     tokio::time::timeout(ARBITER_TIMEOUT, checking).await.ok().context("the database in --cluster does not respond")?
 }
 
-fn line(found: &Finding) -> Line {
-    Line::new(found.check.name(), found.verdict, &found.message)
-}
-
 fn document(examined: &[(Value, Vec<Line>)]) -> Value {
     let finding = |Line { check, verdict, message, .. }: &Line| json!({ "check": check, "result": verdict.to_string(), "message": message });
     let one = |(subject, lines): &(Value, Vec<Line>)| {
@@ -275,5 +275,8 @@ fn document(examined: &[(Value, Vec<Line>)]) -> Value {
 fn print(Line { check, verdict, message, .. }: &Line) {
     let (verdict, check) = (format!("{:7}", verdict.to_string()), format!("{check:12}"));
     // The exit code still reports the result if nobody reads the output.
-    let _ = write_columns(&mut std::io::stdout().lock(), &[row([&verdict, &check, &without_library_terms(message)])]);
+    let _ = write_columns(
+        &mut std::io::stdout().lock(),
+        &[row([&verdict, &check, &without_library_terms(&commands::with_files(message))])],
+    );
 }

@@ -6,7 +6,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Start a project", &["init", "dev", "setup", "run", "demo"]),
     ("Work with events", &["produce", "consume", "topic", "group", "timeline", "outbox", "subscription"]),
     ("Check and repair", &["status", "doctor", "health", "dead-letter", "recover", "dismiss", "log"]),
-    ("Deploy", &["config", "backup", "restore", "cluster", "broker", "cdc"]),
+    ("Deploy", &["config", "backup", "restore", "remove", "cluster", "broker", "cdc"]),
     ("Secure", &["security", "user", "acl", "quota", "profile"]),
     ("Other", &["bench", "version", "help"]),
 ];

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-/// The schema of a project's tables. A table outside it belongs to the service's migrations.
-pub(super) const SCHEMA: &str = "pillion";
+pub(super) use pillion_cdc::internal::ownership::PROJECT_SCHEMA as SCHEMA;
+
+use super::project::FILE;
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
@@ -40,13 +41,13 @@ pub(super) struct Arguments {
     #[arg(value_name = "SERVICE", value_parser = section_name)]
     services: Vec<String>,
     /// File to write
-    #[arg(long, value_name = "FILE", default_value = "pillion.toml")]
-    config: PathBuf,
+    #[arg(long = "config", value_name = "FILE", default_value = FILE)]
+    output: PathBuf,
 }
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let (mut text, path) = (SHARED.to_owned(), self.config.display());
+        let (mut text, path) = (SHARED.to_owned(), self.output.display());
         for (index, name) in self.services.iter().enumerate() {
             ensure!(!self.services[..index].contains(name), "the service {name} is named twice; remove one");
             text += &sections(name, &format!("{}_DATABASE_URL", name.to_uppercase()));
@@ -54,13 +55,15 @@ impl Arguments {
         if self.services.is_empty() {
             text += &sections("app", "DATABASE_URL");
         }
-        match File::create_new(&self.config).and_then(|mut file| file.write_all(text.as_bytes())) {
+        match File::create_new(&self.output).and_then(|mut file| file.write_all(text.as_bytes())) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 bail!("{path} already exists. To add a service, copy and rename the two sections of another")
             }
             written => written.with_context(|| format!("cannot write {path}"))?,
         }
-        Ok(writeln!(std::io::stdout(), "Wrote {path}. Start it with: pillion dev --config {path}")?)
+        let name = pillion_cdc::internal::shell_word(&path.to_string()).unwrap_or_else(|| "FILE".to_owned());
+        let flag = if name == FILE { String::new() } else { format!(" --config {name}") };
+        Ok(writeln!(std::io::stdout(), "Wrote {path}. Start it with: pillion dev{flag}")?)
     }
 }
 

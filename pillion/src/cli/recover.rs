@@ -1,6 +1,6 @@
 //! `pillion recover`: fills a gap from the outbox table, after showing the plan.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +13,7 @@ use pillion_cdc::{ConnectorConfig, Delivery};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::confirmation::confirm;
 use super::connectors::{Chosen, ConnectorsFlags};
 use super::process::{self, Kind};
 use super::status::condition::recorded;
@@ -171,7 +172,7 @@ impl Arguments {
             let shown = found.cautions();
             shown.iter().try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
             if !self.dry_run {
-                self.confirm()?;
+                confirm(self.yes)?;
                 if let Some(broker) = stand_in {
                     std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
                 }
@@ -184,7 +185,7 @@ impl Arguments {
             // Otherwise the next start would be refused again.
             writeln!(out, "Plan: begin with an empty data directory, without the records of its backups.")?;
             if !self.dry_run {
-                self.confirm()?;
+                confirm(self.yes)?;
                 std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
             }
         }
@@ -213,18 +214,6 @@ impl Arguments {
             );
         }
         "it continues where the topics end, so there is no gap to fill".to_owned()
-    }
-
-    fn confirm(&self) -> Result<()> {
-        if self.yes {
-            return Ok(());
-        }
-        ensure!(io::stdin().is_terminal(), "nothing was changed; add --yes to carry out this plan");
-        eprint!("Continue? [y/N] ");
-        let mut response = String::new();
-        io::stdin().read_line(&mut response)?;
-        ensure!(["y", "yes"].contains(&&*response.trim().to_ascii_lowercase()), "nothing was changed");
-        Ok(())
     }
 }
 

@@ -79,7 +79,7 @@ impl Arguments {
                      except for outboxes with on.gap=recover; see docs/backups.md#restore-an-older-backup";
         let needs_copy = header.slots.iter().any(|copy| header.recovering.iter().all(|slot| copy["slot"] != **slot));
         let older = (!is_newest && needs_copy).then(|| older.to_owned());
-        let skipped = "the skipped records are gone; publish them again with `pillion outbox republish` or `pillion cdc snapshot`";
+        let skipped = "the skipped records are gone; publish them again with `pillion outbox republish --from TIME` or `pillion cdc snapshot TABLE`";
         let skipped = self.skip.first().map(|_| skipped.to_owned());
         let warnings: Vec<String> = history
             .superseded(&all)

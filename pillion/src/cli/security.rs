@@ -57,7 +57,7 @@ impl SecurityFlags {
         if addresses.last().is_some_and(|(_, own)| !own.is_empty() && !share_an_address(own, bootstrap)) {
             let warning = format!(
                 "{BOOTSTRAP_SERVERS} in {} is ignored, and this command connects to {bootstrap}. To use the \
-                 file's address, give it with -b, or save the file with `pillion profile set`",
+                 file's address, give it with -b, or save the file with `pillion profile set NAME`",
                 redaction::masked(&origin)
             );
             writeln!(std::io::stderr(), "warning: {}", escaped(&warning))?;
@@ -103,7 +103,7 @@ impl SecurityFlags {
                 "user" => "use -X sasl.username=NAME",
                 "pass" => "use -X sasl.password=PASSWORD",
                 "tls.enabled" => "use -X security.protocol=SSL, or SASL_SSL with a password",
-                "isolation.level" => "use `pillion consume --read-committed`",
+                "isolation.level" => "use `pillion consume TOPIC --read-committed`",
                 _ => {
                     let key = if redaction::is_printable_key(key, !value.is_empty()) { key } else { "the key" };
                     bail!("-X: {key} is not a TLS or SASL setting; `pillion config keys` lists them");

@@ -22,9 +22,9 @@ use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion setup --config pillion.toml --role relay --apply      tables, publications, slots and grants
-  pillion setup orders --config pillion.toml --only migration   SQL for a migration; needs no database
-  pillion setup orders --config pillion.toml --worker-role orders_app --apply
+  pillion setup --role relay --apply      tables, publications, slots and grants
+  pillion setup orders --only migration   SQL for a migration; needs no database
+  pillion setup orders --worker-role orders_app --apply
 
 Run it with an administrator's database URLs, and pillion with those of --role. It keeps what
 exists, so run it again after you edit the file or upgrade pillion.")]

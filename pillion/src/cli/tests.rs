@@ -179,7 +179,7 @@ fn every_command_explains_itself_with_examples() {
 }
 
 /// The words of a line as a shell takes them: single and double quotes, no escapes.
-fn words(line: &str) -> Vec<String> {
+pub(super) fn words(line: &str) -> Vec<String> {
     let (mut words, mut quote, mut is_open) = (Vec::new(), None, false);
     for character in line.chars() {
         match (quote, character) {
@@ -210,7 +210,8 @@ fn commands_of(document: &str) -> Vec<String> {
     let blocks = document.lines().filter_map(|line| line.strip_prefix("    "));
     let whole = inline.chain(blocks).map(str::trim).filter(|text| text.starts_with("pillion "));
     // Brackets stand around what may be left out.
-    let whole = whole.map(|text| text.replace(" [", " ").replace(']', "").replace('\n', " "));
+    let whole =
+        whole.map(|text| text.replace(" [", " ").replace(']', "").replace('\n', " ").replace(" POSITION", " 0:1"));
     whole.map(|text| text.split([';', '|', '>', '<']).next().unwrap().trim().to_owned()).collect()
 }
 

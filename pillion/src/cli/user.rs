@@ -162,7 +162,7 @@ impl Create {
         let user = &self.credential.user;
         match find(&admin, user).await? {
             Some(_) if self.if_not_exists => return Report::new(self.json).finish(),
-            Some(_) => bail!("user {user} already exists; change the password with `pillion user set-password`"),
+            Some(_) => bail!("user {user} already exists; change the password with `pillion user set-password {user}`"),
             None if self.credential.mechanisms.is_empty() => self.credential.mechanisms = ScramMechanism::ALL.to_vec(),
             None => {}
         }
@@ -197,7 +197,7 @@ impl Credential {
                 Ok(()) => stored.push(mechanism.name()),
                 Err(error) if stored.is_empty() => return Err(advised(error)),
                 Err(error) => bail!(
-                    "only the password for {} was stored: {error}; run `pillion user set-password --mechanism {}`",
+                    "only the password for {} was stored: {error}; run `pillion user set-password USER --mechanism {}`",
                     stored.join(", "),
                     mechanism.name()
                 ),

@@ -212,6 +212,11 @@ impl Layers {
         self.said.plain.get(key).map(|setting| setting.value.as_str())
     }
 
+    /// Whether the settings choose the defaults of a new project.
+    pub(crate) fn has_newer_defaults(&self) -> bool {
+        self.value(defaults::KEY).is_some_and(|value| value.trim() == defaults::NEWEST)
+    }
+
     /// Adds one `--set key=value`; the key must be for one of `parts`.
     pub(crate) fn add_set(&mut self, assignment: &str, parts: &[Part]) {
         let Some((key, value)) = assignment.split_once('=') else {

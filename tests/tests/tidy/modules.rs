@@ -36,6 +36,8 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "pillion/src/cli/",
         modules: &[
+            "printed_commands",
+            "remove",
             "setup",
             "doctor",
             "dismiss",
@@ -83,6 +85,8 @@ const ORDERS: &[Order] = &[
             "audit_progress",
             "password",
             "process",
+            "project",
+            "confirmation",
             "report",
             "text",
             "duration",
@@ -142,6 +146,8 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/",
         modules: &[
+            "removal",
+            "ownership",
             "inventory",
             "subscription",
             "checks",
@@ -171,6 +177,7 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/admin/",
         modules: &[
+            "destinations",
             "capacity",
             "grants",
             "skipped_rows",

@@ -92,7 +92,7 @@ pub(super) fn table_connector(
     chosen.retain(|one| one.config.capture.is_enabled());
     if chosen.is_empty() {
         bail!(
-            "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish`"
+            "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish --from TIME`"
         );
     }
     let one = ConnectorsFlags::only(chosen)?;

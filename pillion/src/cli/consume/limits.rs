@@ -40,6 +40,6 @@ pub(crate) fn with_advice(error: impl Into<anyhow::Error>) -> anyhow::Error {
     }
     anyhow::anyhow!(
         "{error:#}. If it is too large, raise this command's memory limit or print no headers. Otherwise check the \
-         broker's data with `pillion log verify`. `pillion consume --from OFFSET` continues at a later offset"
+         broker's data with `pillion log verify`. With --from OFFSET, this command continues at a later offset"
     )
 }

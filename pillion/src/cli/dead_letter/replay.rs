@@ -16,7 +16,7 @@ use crate::cli::report::Report;
 
 const TABLE_CHANGE: &str = "a change of a captured table (capture=tables) cannot be replayed, because it could overwrite a \
     newer one. Fix the cause, then publish the row's current state with `pillion cdc snapshot TABLE --from KEY --to KEY`; \
-    `pillion dead-letter show` prints the key. A snapshot does not repeat a delete";
+    `pillion dead-letter show PARTITION:OFFSET` prints the key. A snapshot does not repeat a delete";
 
 /// Publish dead letters again, once each and optionally corrected
 #[derive(Debug, Args)]

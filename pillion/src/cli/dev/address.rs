@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use crate::cli::project::DEV_DIRECTORY;
 use crate::embedded_postgres::{EmbeddedPostgresOptions, new_password, write_secret};
 
 /// The system assigns higher ports to other programs at random.
@@ -20,7 +21,7 @@ pub(super) struct KeptAddress {
 impl KeptAddress {
     /// Completes `options` from `.pillion-dev` in `parent`, which is created if it is missing.
     pub(super) fn apply(parent: &Path, options: &mut EmbeddedPostgresOptions) -> Result<Self> {
-        let directory = parent.join(".pillion-dev");
+        let directory = parent.join(DEV_DIRECTORY);
         fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
         fs::write(directory.join(".gitignore"), "*\n")?;
         let (lock, path) = (File::create(directory.join("lock"))?, directory.join("address"));

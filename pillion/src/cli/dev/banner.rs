@@ -30,9 +30,10 @@ impl Banner {
         let exports = isolation.variables.iter().map(|(variable, name)| format!("export {variable}={server}{name}"));
         let exports = Vec::from_iter(exports);
         let advice = match address {
-            _ if exports.is_empty() => {
-                "With a migration tool or several services, use `pillion init` and --config.".into()
+            None if exports.is_empty() && std::path::Path::new(crate::cli::project::FILE).is_file() => {
+                "To use this folder's pillion.toml, add --config pillion.toml.".into()
             }
+            _ if exports.is_empty() => "With a migration tool or several services, begin with `pillion init`.".into(),
             Some(address) => {
                 let file = address.write_variables(&exports.join("\n"))?;
                 format!(

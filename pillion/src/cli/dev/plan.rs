@@ -126,7 +126,10 @@ impl Plan {
             {
                 // The developer could not fix the cause without a running PostgreSQL.
                 let reason = format!("{error:#}");
-                tracing::warn!(reason, "the outbox's existing rows are not published; use `pillion outbox republish`");
+                tracing::warn!(
+                    reason,
+                    "the outbox's existing rows are not published; use `pillion outbox republish --from TIME`"
+                );
             }
             connector.config = dev.config.clone();
             if database.is_project && !dev.config.capture.is_enabled() {

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_client::{AdminError, ErrorCode};
+use pillion_console::internal::problems::commands;
 use serde_json::json;
 
 use super::lag::offsets_of;
@@ -40,7 +41,7 @@ impl Delete {
             match outcome.result {
                 Ok(()) => report.done(&format!("deleted {group}"), json!({ "group": group, "done": "deleted" }))?,
                 Err(error) if self.if_exists && error.error_code() == Some(ErrorCode::GroupIdNotFound) => {}
-                Err(error) => report.failed(json!({ "group": group }), advised(&error)),
+                Err(error) => report.failed(json!({ "group": group }), advised(&error, group)),
             }
         }
         report.finish()
@@ -91,7 +92,7 @@ impl DeleteOffsets {
         } else {
             admin.delete_group_offsets(&self.group, &partitions).await
         };
-        deleted.map_err(|error| anyhow::anyhow!(advised(&error)))?;
+        deleted.map_err(|error| anyhow::anyhow!(advised(&error, &self.group)))?;
         let mut report = Report::new(self.json);
         for one in &partitions {
             let document = json!({
@@ -104,12 +105,12 @@ impl DeleteOffsets {
 }
 
 /// The refusal, and what to do about it.
-pub(super) fn advised(error: &AdminError) -> String {
+pub(super) fn advised(error: &AdminError, group: &str) -> String {
     let advice = match error.error_code() {
-        Some(ErrorCode::NonEmptyGroup) => "; stop its members first: `pillion group describe` shows them",
+        Some(ErrorCode::NonEmptyGroup) => "; stop its members first: `pillion group describe GROUP` shows them",
         Some(ErrorCode::GroupIdNotFound) => "; `pillion group list` lists the groups",
         Some(ErrorCode::GroupSubscribedToTopic) => "; its members read this topic: stop them first",
         _ => "",
     };
-    format!("{error}{advice}")
+    format!("{error}{}", commands::filled(advice, "GROUP", group))
 }

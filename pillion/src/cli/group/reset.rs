@@ -71,7 +71,9 @@ pub(super) struct ResetOffsets {
 impl ResetOffsets {
     pub(super) async fn execute(self) -> Result<()> {
         if let Some(name) = self.group.strip_prefix("pillion-subscription-") {
-            bail!("this group has only a copy of a subscription's offsets; use `pillion subscription reset {name}`");
+            bail!(
+                "this group has only a copy of a subscription's offsets; use `pillion subscription reset {name} --all-topics --to POSITION`"
+            );
         }
         let client = self.cluster.connect().await?;
         let admin = client.admin();
@@ -79,11 +81,7 @@ impl ResetOffsets {
         if let Some(lag) = &lag
             && !["Empty", "Dead", ""].contains(&lag.group.state.as_str())
         {
-            bail!(
-                "group {} has members ({}): stop them first, `pillion group describe` shows them; nothing was changed",
-                self.group,
-                lag.group.state
-            );
+            bail!("group {} has members ({}): stop them first; nothing was changed", self.group, lag.group.state);
         }
         let is_share_group = lag.as_ref().map_or(self.share, |lag| lag.group.is_share_group());
         if self.share && !is_share_group {
@@ -100,7 +98,7 @@ impl ResetOffsets {
                     bail!("group {} has members now: stop them first; nothing was changed", self.group)
                 }
                 Err(ResetError::Commit(error)) => return Err(error.into()),
-                Err(ResetError::Share(error)) => bail!(advised(&error)),
+                Err(ResetError::Share(error)) => bail!(advised(&error, &self.group)),
             }
         }
         self.write(&planned, is_share_group)

@@ -107,7 +107,7 @@ fn problem(findings: &Findings, is_repair: bool) -> Option<String> {
     let missing = findings.missing - findings.repaired;
     if missing + findings.repeated == 0 && !findings.repair_failures.is_empty() {
         return Some(
-            "the repair left out rows that may be missing; check them, and use `pillion outbox republish --id`"
+            "the repair left out rows that may be missing; check them, and use `pillion outbox republish --id ID`"
                 .to_owned(),
         );
     }

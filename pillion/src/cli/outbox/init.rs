@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use pillion_cdc::checks::{self, Verdict};
+use pillion_cdc::internal::ownership::Objects;
 use pillion_cdc::internal::{
-    apply_outbox, apply_schedule, outbox_statements, readiness, schedule_statements, split_at_slot,
+    apply_outbox, apply_schedule, grants, outbox_statements, readiness, schedule_statements, split_at_slot,
     trace_default_statement,
 };
 use pillion_cdc::outbox::{self, Setup, SetupInspection};
@@ -185,7 +186,9 @@ impl Init {
                 layers.add_default(POSTGRES_URL, crate::config::NO_DATABASE);
             }
             // The top-level defaults would name another table, and a slot that nothing reads.
-            let needs_section = if self.trace_context { self.source.tables.is_empty() } else { layers.names_files() };
+            let is_project = layers.has_newer_defaults();
+            let needs_section =
+                if self.trace_context { self.source.tables.is_empty() } else { is_project || layers.names_files() };
             if needs_section && self.source.connector.is_none() && self.inbox.is_none() {
                 layers.select_only();
             }
@@ -227,6 +230,7 @@ pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Re
     let scheduled = apply_schedule(config, setup.role.as_deref()).await;
     applied?;
     scheduled?;
+    grants::apply(database, &[Objects::of(std::slice::from_ref(config), &[], false).read_access()]).await?;
     let failures: Vec<String> = match setup.is_polled {
         true => {
             let found = checks::examine_database(config).await;

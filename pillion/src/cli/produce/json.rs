@@ -104,7 +104,7 @@ fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D:
     };
     if cut {
         return Err(D::Error::custom(
-            "hex holds only the start of the bytes; export the record with `pillion consume --json`",
+            "hex holds only the start of the bytes; export the record with `pillion consume TOPIC --json`",
         ));
     }
     let byte = |pair: &[u8]| {

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use pillion_cdc::internal::backup::uses_slot;
+use pillion_cdc::internal::ownership::{Objects, publication_statements};
 use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
 use pillion_cdc::internal::{
     former_connector, grants, is_from_debezium, outbox_statements, schedule_statements, schedule_table, skipped_rows,
@@ -11,14 +12,13 @@ use pillion_cdc::outbox::{self, Setup};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_console::internal::problems::DatabaseUsers;
 
+pub(super) use crate::cli::configured::UNSET_HOST;
 use crate::cli::exposure::warn_of_exposure;
 use crate::cli::init::SCHEMA;
 use crate::cli::outbox::{capture_init, init};
 
-/// The host of a URL whose variable is not set. The URL's user is the name of that variable.
-pub(super) const UNSET_HOST: &str = "unset.invalid";
-
 pub(super) struct Database {
+    /// If its variable is not set, the host is [`UNSET_HOST`] and the user is the name of that variable.
     pub(super) url: PostgresUrl,
     /// The sections that use it.
     pub(super) names: Vec<String>,
@@ -89,7 +89,7 @@ impl Database {
     pub(super) async fn statements(&self, roles: Roles<'_>) -> Result<(Vec<String>, Vec<String>)> {
         let (mut migration, mut slots) = (Vec::new(), Vec::new());
         for config in &self.connectors {
-            let (before, slot) = split_at_slot(if config.capture.is_enabled() {
+            let (mut before, slot) = split_at_slot(if config.capture.is_enabled() {
                 self.require_url()?;
                 let found = outbox::inspect(config, &roles.setup(config)).await?;
                 capture_init::refuse(&found.refusals, config)?;
@@ -98,11 +98,14 @@ impl Database {
             } else {
                 outbox_statements(config, &roles.setup(config))
             });
-            migration.extend([before, schedule_statements(config, roles.pillion)?].concat());
+            let publication = publication_statements(config);
+            before.retain(|statement| !publication.contains(statement));
+            migration.extend([publication, before, schedule_statements(config, roles.pillion)?].concat());
             slots.extend(slot);
         }
         migration.extend(self.grants(roles));
         migration.extend(self.subscriptions.iter().map(|config| subscription_sql(config, roles)));
+        migration.extend(self.objects().statements());
         Ok((migration, slots))
     }
 
@@ -114,6 +117,7 @@ impl Database {
             for (object, exists) in outbox::inspect(config, &setup).await?.objects {
                 lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
             }
+            grants::apply(&config.postgres, &publication_statements(config)).await?;
             if config.capture.is_enabled() {
                 capture_init::refuse(&outbox::apply_capture(config, &setup).await?, config)?;
             } else {
@@ -126,7 +130,16 @@ impl Database {
             warn_of_exposure(DatabaseUsers { subscriptions: vec![config], ..DatabaseUsers::default() }).await?;
             lines.push(format!("set up  table {} and its functions", config.table));
         }
+        if let Some(object) = self.objects().apply(&self.url).await?.first() {
+            lines.push(format!(
+                "note    the database's owner does not own {object}, so it needs --no-owner to restore a dump"
+            ));
+        }
         Ok(lines)
+    }
+
+    fn objects(&self) -> Objects {
+        Objects::of(&self.connectors, &self.subscriptions, self.is_arbiter)
     }
 
     fn grants(&self, roles: Roles<'_>) -> Vec<String> {

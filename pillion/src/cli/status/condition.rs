@@ -75,6 +75,16 @@ pub(super) async fn overview(process: &Process, servers: &[String], security: &S
     ConsoleAccess::new(None, &cluster).at(process.console.clone()).overview().await
 }
 
+/// Whether the process's console lists a connector, in any state.
+pub(in crate::cli) async fn runs_connector(
+    process: &Process,
+    client: &pillion_client::ClientConfig,
+    name: &str,
+) -> bool {
+    let overview = overview(process, &client.bootstrap_servers, &client.security).await;
+    overview.is_some_and(|it| it.connectors.iter().any(|connector| connector.name == name))
+}
+
 /// A problem for each connector and subscription that may not run, unless the console of `look` reports on it.
 pub(super) async fn problems(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
     let (console, mut problems) = (look.and_then(|look| look.console.as_ref()), Vec::new());

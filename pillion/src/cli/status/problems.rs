@@ -8,7 +8,7 @@ use pillion_backup::now_ms;
 use pillion_broker::internal::losses;
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_console::internal::problems::{Problem, Subject, codes, of_empty_directory, of_loss};
+use pillion_console::internal::problems::{Problem, Subject, codes, commands, of_empty_directory, of_loss};
 
 use super::condition;
 use super::console::{Overview, is_database};
@@ -160,7 +160,7 @@ pub(super) fn write(out: &mut impl Write, problems: &[Problem]) -> io::Result<()
     }
     for problem in problems {
         // An error may end with a list of causes. Other line breaks stay escaped.
-        let text = without_library_terms(&format!("{problem} [{}]", problem.code));
+        let text = without_library_terms(&commands::with_files(&format!("{problem} [{}]", problem.code)));
         writeln!(
             out,
             "{:9} {}",

@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use pillion_cdc::internal::subscription::{Affected, Selection, discard, queue, retry};
+use pillion_console::internal::problems::commands;
 use serde_json::json;
 
 use super::CommonFlags;
@@ -86,6 +87,7 @@ impl Failing {
             let oldest = queue.blocker().map(|oldest| format!("; {oldest}")).unwrap_or_default();
             return Ok(writeln!(stdout, "no event is failing{}", escaped(&oldest))?);
         }
+        let first = queue.failing_events.first().map(|event| event.seq);
         let mut table = Table::new([">SEQ", "TOPIC", "KEY", "TYPE", ">ATTEMPTS", ">RETRY IN", ">BACKLOG", "ERROR"]);
         for event in queue.failing_events {
             let [key, kind, error] = [event.key, event.event_type, event.error].map(or_dash);
@@ -103,7 +105,16 @@ impl Failing {
             ]);
         }
         table.write(&mut stdout)?;
-        Ok(writeln!(stdout, "\n{} failing, of {} pending", queue.failing, queue.pending)?)
+        writeln!(stdout, "\n{} failing, of {} pending", queue.failing, queue.pending)?;
+        if let Some(seq) = first {
+            let name = &self.name;
+            let advice = format!(
+                "Retry them with `pillion subscription retry {name} --all`, or give the first one up with \
+                 `pillion subscription discard {name} --seq {seq}`."
+            );
+            writeln!(std::io::stderr(), "{}", commands::with_files(&advice))?;
+        }
+        Ok(())
     }
 }
 

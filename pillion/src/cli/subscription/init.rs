@@ -4,6 +4,7 @@ use std::io::Write;
 
 use anyhow::Result;
 use clap::Args;
+use pillion_cdc::internal::ownership::Objects;
 use pillion_cdc::internal::subscription::{apply, init_sql};
 use pillion_console::internal::problems::DatabaseUsers;
 use serde_json::json;
@@ -49,7 +50,8 @@ impl Init {
         let (table, database) = (config.table.to_string(), config.postgres.database());
         let sql = init_sql(&config.table, self.role.as_deref(), self.worker_role.as_deref());
         if self.apply {
-            apply(&config, &sql).await?;
+            let read_access = Objects::of(&[], std::slice::from_ref(&config), false).read_access();
+            apply(&config, &format!("{sql}\n{read_access}")).await?;
             warn_of_exposure(DatabaseUsers { subscriptions: vec![&config], ..DatabaseUsers::default() }).await?;
         }
         let mut stdout = std::io::stdout().lock();

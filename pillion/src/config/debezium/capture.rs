@@ -22,7 +22,7 @@ const RENAMED: [(&str, &str); 9] = [
 
 const JAVA: &str = "Java classes cannot be run; remove this key if the records are correct without it";
 const PARTIAL_SNAPSHOT: &str = "pillion snapshots every row of every captured table; remove this key, or set \
-                                snapshot.mode=no_data and request tables or key ranges with `pillion cdc snapshot`";
+                                snapshot.mode=no_data and request tables or key ranges with `pillion cdc snapshot TABLE`";
 
 /// Keys that are refused, the endings of the values with which they are ignored instead, and the reason.
 const REFUSED: &[(&str, &[&str], &str)] = &[
@@ -100,7 +100,7 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
         ),
         "replica.identity.autoset.values" => Handling::IgnoredWith("run ALTER TABLE … REPLICA IDENTITY yourself"),
         "signal.data.collection" | "signal.kafka.topic" => {
-            Handling::IgnoredWith("pillion reads no signals; request snapshots with `pillion cdc snapshot`")
+            Handling::IgnoredWith("pillion reads no signals; request snapshots with `pillion cdc snapshot TABLE`")
         }
         _ => match keys::find(key) {
             Some((key, _)) if key == CAPTURE || ConnectorConfig::is_table_option(key) => Handling::Setting(key),

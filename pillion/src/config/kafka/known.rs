@@ -31,8 +31,7 @@ const NO_SETTING: &str = "the broker has no such TLS or SASL setting; `pillion c
 const NO_TOKENS: &str = "pillion has no delegation tokens; remove this setting, and use SCRAM or OAUTHBEARER";
 const NO_AUTHORIZER: &str = "pillion's only authorizer is Kafka's StandardAuthorizer; name it in authorizer.class.name, and remove this setting";
 const NO_POLICY: &str = "pillion cannot run Java plug-ins; remove this setting if the broker may run without it";
-const NO_QUOTA: &str =
-    "pillion cannot enforce this quota; remove it, and use `pillion quota`, max.connections or max.connections.per.ip";
+const NO_QUOTA: &str = "pillion cannot enforce this quota; remove it, and use quotas (`pillion quota --help`), max.connections or max.connections.per.ip";
 const NO_TIERS: &str = "pillion has no tiered storage and would delete the records that were to be moved; remove this \
     setting and raise the retention";
 

@@ -3,10 +3,22 @@
 //! A reference to an unset variable stays in its value, so that a later layer can override it. In a database's address, it
 //! is a problem only for a command that needs that database.
 
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
 use super::{Layers, Origin, Setting, Settings};
 use crate::config::connectors::is_address;
 use crate::config::file::FILE_BYTES_MAX;
 use crate::config::{keys, redaction};
+
+/// Values for the variables that the environment lacks.
+static SUPPLIED: OnceLock<BTreeMap<String, String>> = OnceLock::new();
+
+/// Supplies variables, and returns whether it did. If the environment has one of them, none is supplied, so that a command
+/// never mixes the databases of two deployments.
+pub(crate) fn use_variables(variables: BTreeMap<String, String>) -> bool {
+    !variables.is_empty() && variables.keys().all(|name| value_of(name).is_none()) && SUPPLIED.set(variables).is_ok()
+}
 
 impl Layers {
     pub(super) fn add_expanded(&mut self, key: String, text: String, origin: &Origin) {
@@ -96,8 +108,9 @@ fn is_name(name: &str) -> bool {
 }
 
 /// Compose leaves an unset variable empty, and an env file with CRLF line endings leaves a carriage return.
-fn value_of(name: &str) -> Option<String> {
-    Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned()).filter(|value| !value.is_empty())
+pub(crate) fn value_of(name: &str) -> Option<String> {
+    let value = SUPPLIED.get().and_then(|it| it.get(name).cloned()).or_else(|| std::env::var(name).ok())?;
+    Some(value.trim_end_matches('\r').to_owned()).filter(|value| !value.is_empty())
 }
 
 #[cfg(test)]

@@ -1,0 +1,106 @@
+//! Removes a former subscription's group, and a former connector's progress and open dead letters.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use pillion_cdc::SourceName;
+use pillion_cdc::internal::letters::{Letter, LetterId, LetterState, Resolver, scan_with_states};
+use pillion_cdc::internal::removal::Plan;
+use pillion_client::{Client, ErrorCode};
+
+use crate::cli::cluster::Cluster;
+use crate::cli::configured::Configured;
+use crate::cli::dead_letter::DEFAULT_TOPIC;
+
+const LETTER_BYTES_MAX: usize = 2 << 20;
+/// Repeating the command dismisses further letters.
+const LETTERS_MAX: usize = 100_000;
+const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct ClusterRemoval {
+    /// `None` if the cluster is down, as it is when pillion itself is being removed.
+    client: Option<Client>,
+    group: Option<String>,
+    progress_topics: Vec<String>,
+    /// The open letters in each dead-letter topic.
+    letters: Vec<(String, Vec<LetterId>)>,
+}
+
+impl ClusterRemoval {
+    pub(super) async fn find(
+        cluster: &Cluster,
+        configured: &Configured,
+        subscription: Option<&str>,
+        source: Option<&SourceName>,
+    ) -> Result<Self> {
+        let client = match cluster.try_connect().await {
+            Ok(client) => client,
+            Err(error) if error.needs_other_settings() => return Err(cluster.explain(error)),
+            Err(_) => return Ok(Self::default()),
+        };
+        let mut found = Self::default();
+        if let Some(group) = subscription.map(|name| format!("pillion-subscription-{name}")) {
+            found.group = match client.admin().group_offsets(&group).await {
+                Err(error) if error.error_code() == Some(ErrorCode::GroupIdNotFound) => None,
+                offsets => (!offsets?.is_empty()).then_some(group),
+            };
+        }
+        if let Some(source) = source {
+            let suffix = format!("{}-{}", source.system_id, source.slot);
+            let topics = client.admin().list_topics().await?.into_iter().map(|topic| topic.name);
+            found.progress_topics =
+                topics.filter(|name| name.ends_with(&suffix) && SourceName::is_progress_topic(name)).collect();
+            let letter_topics = configured.connectors.iter().map(|(_, it)| &*it.dead_letter_topic);
+            for topic in BTreeSet::from_iter(letter_topics.chain([DEFAULT_TOPIC])) {
+                let ids = open_letters(&client, topic, &source.transactional_id()).await?;
+                found.letters.extend((!ids.is_empty()).then(|| (topic.to_owned(), ids)));
+            }
+        }
+        Ok(Self { client: Some(client), ..found })
+    }
+
+    pub(super) fn describe(&self, plan: &mut Plan) {
+        if self.client.is_none() {
+            plan.kept.push(
+                "its group and its progress, because no broker responds; repeat this command when one does".to_owned(),
+            );
+        }
+        plan.objects.extend(self.group.iter().map(|group| format!("group {group}")));
+        plan.objects.extend(self.progress_topics.iter().map(|topic| format!("topic {topic}")));
+        for (topic, ids) in &self.letters {
+            plan.losses.push(format!("open dead letters in {topic}, which are dismissed: {}", ids.len()));
+        }
+    }
+
+    pub(super) async fn apply(self) -> Result<()> {
+        let Some(client) = self.client else { return Ok(()) };
+        for (topic, ids) in &self.letters {
+            Resolver::open(&client, topic, LETTER_BYTES_MAX).await?.dismiss(ids).await?;
+        }
+        for topic in self.progress_topics {
+            client
+                .admin()
+                .delete_topics(vec![topic], DELETE_TIMEOUT)
+                .await?
+                .into_iter()
+                .try_for_each(|it| it.result)?;
+        }
+        if let Some(group) = self.group {
+            client.admin().delete_groups(vec![group]).await?.into_iter().try_for_each(|it| it.result)?;
+        }
+        Ok(())
+    }
+}
+
+async fn open_letters(client: &Client, topic: &str, source: &str) -> Result<Vec<LetterId>> {
+    let mut ids = Vec::new();
+    scan_with_states((client, client), topic, LETTER_BYTES_MAX, |record, state| {
+        if state == Some(LetterState::Open) && Letter(record).source() == Some(source) && ids.len() < LETTERS_MAX {
+            ids.push(Letter(record).id());
+        }
+    })
+    .await?;
+    Ok(ids)
+}
