@@ -82,8 +82,6 @@ async def finds_one_key(page, table, key):
 async def check_the_flow_of_twenty_services_stays_on_the_first_screen(browser, program, pictures):
     services = [f"service{number:02}" for number in range(20)]
     async with Project(program, services[:2]) as project:
-        # Twenty services use up PostgreSQL's default of 100 connections.
-        next(project.directory.rglob("postgresql.auto.conf")).write_text("max_connections = 200\n")
         project.shell(f"rm pillion.toml && pillion init {' '.join(services)}")
         await project.restart()
         for service in services:

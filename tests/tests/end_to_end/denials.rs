@@ -74,7 +74,13 @@ async fn check_console(postgres: &Server, broker: &Running, console: &str) -> Re
     shown("subscription?name=pay", "SECRET").await?;
     shown("connectors", r#""openDeadLetters":1"#).await?;
 
-    for path in ["timeline?q=k", "subscription?name=pay", "overview"] {
+    for path in [
+        "timeline?q=k",
+        "subscription?name=pay",
+        "subscription/events?name=pay",
+        "connector/timers?name=default",
+        "overview",
+    ] {
         let (denied, operator) = (get("denied", path).await?, get("operator", path).await?);
         assert!(
             denied.status == 200 && !denied.text.contains("SECRET") && !denied.text.contains("salary"),

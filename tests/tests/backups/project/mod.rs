@@ -1,11 +1,15 @@
 //! Accidents of a generated project with two services on one server. Pillion's role is not a superuser.
 
 mod consumers;
+mod database_owner;
+mod folder;
 mod ownership;
 mod recovery;
+mod removal;
 mod retention;
 mod slot_copies;
 mod subscriptions;
+mod week;
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -51,6 +55,29 @@ impl Project {
         Ok(project)
     }
 
+    /// A project whose commands need no `--config`.
+    async fn in_one_file(settings: &str) -> Result<Self> {
+        let project = Self::new(TEN_SLOTS, settings).await?;
+        let machine = fs::read_to_string(project.path("machine.toml"))?;
+        project.edit("pillion.toml", "\ndefaults =", &format!("\n{machine}\ndefaults ="))?;
+        Ok(project)
+    }
+
+    fn delete_section(&self, name: &str) -> Result<()> {
+        let text = fs::read_to_string(self.path("pillion.toml"))?;
+        let section = text.split("\n\n").find(|it| it.starts_with(&format!("[{name}]"))).context("no such section")?;
+        self.edit("pillion.toml", section, "")
+    }
+
+    /// The tables, functions, publications and slots in the database of orders, separated by spaces.
+    async fn objects(&self) -> Result<String> {
+        let query = "SELECT concat(string_agg(name, ' ' ORDER BY name)) FROM (
+            SELECT relid::regclass::text FROM pg_stat_user_tables UNION SELECT proname FROM pg_proc WHERE oid >= 16384
+            UNION SELECT pubname FROM pg_publication UNION SELECT slot_name FROM pg_replication_slots WHERE database = 'orders'
+        ) objects (name)";
+        Ok(self.orders().await?.query_one(query, &[]).await?.get(0))
+    }
+
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -60,8 +87,12 @@ impl Project {
     }
 
     fn command_as(&self, role: &str, line: &str) -> Pillion {
+        self.in_folder(role, &format!("{line} --config pillion.toml --config machine.toml"))
+    }
+
+    fn in_folder(&self, role: &str, line: &str) -> Pillion {
         let url = |name: &str| format!("postgresql://{role}@{}/{name}", self.proxy.address());
-        Pillion::new(&format!("{line} --config pillion.toml --config machine.toml"))
+        Pillion::new(line)
             .envs(SERVICES.map(|name| (format!("{}_DATABASE_URL", name.to_uppercase()), url(name))))
             .envs([("BACKUP_URL", "store"), ("PILLION_LOG", "info")])
             .current_dir(&self.folder)

@@ -1,0 +1,27 @@
+//! Commands in a project's folder.
+
+use anyhow::Result;
+use pillion_test_kit::Pillion;
+
+use super::Project;
+
+#[tokio::test]
+async fn only_a_file_with_the_newer_defaults_is_read_without_being_named() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    let running = project.in_folder("relay", "run").start().await?;
+    running.log_with("using the project's configuration").await?;
+    running.until_ready().await?;
+    // These commands also work in a shell that lacks the databases' variables.
+    for line in ["status", "health", "topic list", "dead-letter list"] {
+        let (code, _, errors) = Pillion::new(line).current_dir(&project.folder).output().await?;
+        assert!(code == 0 && errors.starts_with("Using pillion.toml\n"), "{line}: {errors}");
+    }
+    assert!(project.in_folder("relay", "outbox init").fail().await?.contains("--connector: orders, payments"));
+
+    project.edit("pillion.toml", "\ndefaults =", "\n# defaults =")?;
+    for line in ["setup --apply", "subscription failing orders"] {
+        let error = project.in_folder("relay", line).fail().await?;
+        assert!(error.contains("add --config pillion.toml") && !error.contains("Using"), "{error}");
+    }
+    Ok(())
+}
