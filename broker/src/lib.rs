@@ -57,13 +57,14 @@ pub mod internal {
     pub use crate::config::authentication::security_settings;
     pub use crate::config::declared_topics::{DeclaredTopic, parse as parse_declared_topics};
     pub use crate::config::{broker_settings, group_settings, topic_settings};
+    pub use crate::metrics::DeletedTopic;
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
     pub use crate::server::member::handle::{advise_restore, share_verdict};
     pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{
-        InFlight, Position, aborted_reads, deleted_topic_ends, failed_declarations, in_flight, log_ranges, positions,
+        InFlight, Position, aborted_reads, deleted_topics, failed_declarations, in_flight, log_ranges, positions,
     };
     pub use crate::server::observer::visibility::DeniedTopics;
     pub use crate::server::start::log_start_warnings;

@@ -42,14 +42,25 @@ impl Counter {
     }
 }
 
+/// A topic that this broker has deleted.
+#[derive(Debug, Clone)]
+pub struct DeletedTopic {
+    /// Its id.
+    pub id: uuid::Uuid,
+    /// Its name.
+    pub name: String,
+    /// The offset after each partition's last record; `None` if a write was under way, or a partition was offline.
+    pub ends: Option<Vec<i64>>,
+}
+
 /// All that is counted.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     /// Request latencies, in the order of the dispatch table.
     pub(crate) requests: Vec<Histogram>,
     pub(crate) aborted_reads: aborted_reads::AbortedReads,
-    /// The ids of the latest deleted topics, each with the offset after each partition's last record.
-    pub(crate) deleted_topics: parking_lot::Mutex<VecDeque<(uuid::Uuid, Vec<i64>)>>,
+    /// The latest deleted topics, newest first.
+    pub(crate) deleted_topics: parking_lot::Mutex<VecDeque<DeletedTopic>>,
     /// Bytes read from connections.
     pub(crate) received_bytes: Counter,
     /// Bytes written to connections, those sent from files among them.

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use super::{BrokerState, TopicChangeError};
 use crate::metadata::catalogue::Topic;
+use crate::metrics::DeletedTopic;
 use crate::storage::in_words;
+use crate::storage::losses::{self, LossKind, Subject};
 
 /// What deleted topics left behind because the disk would not let it go, by their names.
 #[derive(Default)]
@@ -78,15 +80,33 @@ impl BrokerState {
         // The lock makes a subscription that has noticed the deletion wait for the entry.
         let mut deleted = self.metrics.deleted_topics.lock();
         let stable = Vec::from_iter(topic.partitions.iter().map(|it| it.offsets().last_stable_offset));
-        let ends = topic.partitions.iter().map(|it| it.consumable()).map(|it| it.end.max(it.start)).collect();
+        let ends: Vec<_> = topic.partitions.iter().map(|it| it.consumable()).map(|it| it.end.max(it.start)).collect();
+        self.record_unread(name, &ends);
         let is_online = topic.partitions.iter().all(|it| !it.is_offline());
         self.discard_topic(&mut leftovers, &topic);
         // Records after the last stable offset may be committed although nobody can read them any more.
-        if is_online && topic.partitions.iter().map(|it| it.offsets().log_end_offset).eq(stable) {
-            deleted.truncate(REMEMBERED_TOPICS_MAX - 1);
-            deleted.push_front((topic.id, ends));
-        }
+        let is_exact = is_online && topic.partitions.iter().map(|it| it.offsets().log_end_offset).eq(stable);
+        deleted.truncate(REMEMBERED_TOPICS_MAX - 1);
+        deleted.push_front(DeletedTopic { id: topic.id, name: name.to_owned(), ends: is_exact.then_some(ends) });
         Ok(())
+    }
+
+    /// Records a loss for each service's group whose offsets are below the `ends` of a topic that is being deleted.
+    fn record_unread(&self, topic: &str, ends: &[i64]) {
+        for (group, _) in self.catalogue.service_groups().unwrap_or_default() {
+            // At the time 0, a group counts as active however long ago its members left.
+            let state = self.groups.shard(&group).and_then(|shard| {
+                shard.ask(|core, _| (core.readings(&group, 0).remove(topic), core.member_count(&group)))
+            });
+            let Ok((Some(reading), members)) = state else { continue };
+            if (0..).zip(ends).any(|(index, end)| reading.offsets.get(&index).is_some_and(|offset| offset < end)) {
+                let kind = if members > 0 { LossKind::Expired } else { LossKind::Unattended };
+                let subject = Subject { kind, topic: Some(topic.to_owned()), group: Some(group) };
+                let detail = "The topic was deleted before the group had committed all its records.";
+                // The loss is logged even if the ledger cannot be written.
+                let _ = losses::record(self.partitions.disk(), self.data_directory(), subject, detail);
+            }
+        }
     }
 
     /// Takes a topic whose tombstone is in effect out of service, and removes its files as far as the disk allows. Blocks.

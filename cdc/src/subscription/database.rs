@@ -107,7 +107,7 @@ impl<'a> Database<'a> {
         match database.value::<Option<String>>(&query).await? {
             Some(owner) if owner != *name => Err(Fatal(format!(
                 "{table} belongs to the subscription {owner}. Set another subscription.{name}.table. If you have \
-                 renamed the subscription, run: UPDATE {} SET name = {};",
+                 renamed the subscription, run `UPDATE {} SET name = {};`",
                 database.name("_owner"),
                 literal(name)
             ))),

@@ -12,7 +12,8 @@ use super::error::Result;
 use super::handlers::Rollbacks;
 use super::queue::Queue;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
-use super::status::SubscriptionStatus;
+use super::status::{SubscriptionSnapshot, SubscriptionStatus};
+use super::trend::{Sample, Trend};
 use crate::postgres::quoting::literal;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -43,6 +44,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
     let [fail, failures] = ["_fail", "_failures"].map(|suffix| database.name(suffix));
     let record_failures = format!("SELECT count({fail}(seq, error)) FROM {failures}");
     let mut was_idle = false;
+    let mut trend = Trend::default();
     loop {
         let before = activity();
         let started = Instant::now();
@@ -62,11 +64,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         }
         let is_empty = queue.pending == 0;
         let (state, error) = status.update(|status| {
-            let oldest = |queue: &Queue| queue.oldest.as_ref().map(|event| event.seq);
-            if status.queue.as_ref().and_then(oldest).is_some_and(|seq| Some(seq) != oldest(&queue)) {
-                status.advanced_at = Some(started.into_std());
-            }
-            status.queue = Some(queue);
+            store_queue(status, queue, &mut trend, config.pending_max);
             (status.state, status.error.clone().filter(|_| status.state == Paused))
         });
         if matches!(state, Paused | Delivering | Degraded | Full) {
@@ -100,6 +98,20 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             active = Instant::now();
         }
     }
+}
+
+/// Puts a new reading into the status, with the progress that it shows.
+fn store_queue(status: &mut SubscriptionSnapshot, queue: Queue, trend: &mut Trend, pending_max: u64) {
+    let time = std::time::Instant::now();
+    let oldest = |queue: &Queue| queue.oldest.as_ref().map(|event| event.seq);
+    if status.queue.as_ref().and_then(oldest).is_some_and(|seq| Some(seq) != oldest(&queue)) {
+        status.advanced_at = Some(time);
+    }
+    let age_ms = queue.oldest.as_ref().map_or(0, |event| event.age_ms);
+    // A table that is refilled as workers take events stays a little below its limit.
+    let is_full = queue.pending >= pending_max - pending_max / 20;
+    status.is_backlog_growing = trend.update(Sample { time, pending: queue.pending, age_ms }, is_full);
+    status.queue = Some(queue);
 }
 
 async fn prune(database: &Database<'_>, suffix: &str) -> Result<u64> {

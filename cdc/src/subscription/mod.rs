@@ -31,10 +31,11 @@ mod status;
 mod store;
 mod supervisor;
 mod topics;
+mod trend;
 
 pub use config::{SubscriptionConfig, subscription_settings};
 pub use database::apply;
-pub use deletions::Deletions;
+pub use deletions::{Deletion, Deletions};
 pub use error::SubscriptionError;
 pub use handlers::Holder;
 pub use listing::{PendingEvent, pending_events};

@@ -62,6 +62,7 @@ pub(super) async fn run(
     topics.check_size(config)?;
     let finished = status.deletions.fully_delivered(&positions);
     if !finished.is_empty() && config.senders.are_outlasted_by(repeats::remembered_for(config).await) {
+        let finished = status.deletions.forget(finished);
         store.reset(&[], &finished, false).await?;
         tracing::info!(topics = finished.join(", "), "topics were deleted after all their events had been delivered");
         return Err(SubscriptionError::Changed);
@@ -75,6 +76,9 @@ pub(super) async fn run(
     let logs = topics.logs(&admin).await?;
     repeats::check_tables(database, &client, &logs).await?;
     let stored = register(config, &client, &mut store, positions, logs).await?;
+    for (log, _) in stored.iter().filter(|(log, position)| !position.is_of_other_topic(log)) {
+        status.deletions.note_position(log);
+    }
     let expired = stored.iter().filter(|(log, position)| position.next_offset < log.start);
     status.update(|it| it.expired_topics = expired.map(|(log, _)| log.topic.clone()).collect());
     let delivery = Delivery::start(config, store, &client, stored).await?;

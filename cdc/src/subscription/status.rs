@@ -61,6 +61,8 @@ pub struct SubscriptionSnapshot {
     pub queue: Option<Queue>,
     /// The time at which the oldest event was last seen to have left the table.
     pub advanced_at: Option<Instant>,
+    /// Whether events have arrived faster than the workers took them during the last minutes.
+    pub is_backlog_growing: bool,
 }
 
 /// A shared handle to a subscription's status.

@@ -121,7 +121,7 @@ codes! {
         "Run `pillion subscription failing NAME` to see the errors, and how to discard an event. After you have fixed the cause, run `pillion subscription retry NAME --all`.";
     EVENTS_UNHANDLED = "events-unhandled", Critical, "events wait for a worker",
         "The same event has been a subscription's oldest for five minutes. It is critical once that event has waited for `ui.stuck.time.ms`.",
-        "Start or fix the workers. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
+        "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event, and so its key, for a minute.", "Give the handler a timeout.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",

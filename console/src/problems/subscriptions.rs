@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::deleted_topic_ends;
 use pillion_broker::internal::losses::record_expired;
-use pillion_cdc::internal::subscription::{Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState};
+use pillion_broker::internal::{DeletedTopic, deleted_topics};
+use pillion_cdc::internal::subscription::{Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState};
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
@@ -32,10 +32,16 @@ pub(super) struct Waiting {
 
 impl Waiting {
     /// If events are stuck, the time for which that must be observed before it is critical.
-    fn stuck_after(self, queue: &Queue) -> Option<Duration> {
+    fn stuck_after(self, queue: &Queue, is_growing: bool) -> Option<Duration> {
         let is_old = |event: &QueuedEvent| Duration::from_millis(event.age_ms) >= self.stuck_time;
         let oldest = queue.oldest.as_ref().filter(|event| is_old(event))?;
-        if queue.failing_events.iter().chain([oldest]).any(|event| is_old(event) && event.attempts >= STUCK_ATTEMPTS) {
+        if is_growing
+            || queue
+                .failing_events
+                .iter()
+                .chain([oldest])
+                .any(|event| is_old(event) && event.attempts >= STUCK_ATTEMPTS)
+        {
             return Some(Duration::ZERO);
         }
         // A slow handler may be working on the backlog.
@@ -43,7 +49,7 @@ impl Waiting {
         match (self.since_advance, &queue.holder) {
             (Some(time), _) => (time >= pause).then_some(Duration::ZERO),
             (None, Some(holder)) if holder.held_ms.is_none_or(|ms| Duration::from_millis(ms) < pause) => {
-                Some(PAUSE_TIME)
+                Some(PAUSE_TIME.min(pause))
             }
             (None, _) => Some(OBSERVATION_TIME),
         }
@@ -64,11 +70,16 @@ pub(super) fn check(
     problems(&Subject::named("subscription", &config.name), &seen, blocker, !config.is_implicit, waiting)
 }
 
-/// Lets the subscriptions find out that a deleted topic had no undelivered event, so that they do not report it.
+/// Lets the subscriptions find out whether a deleted topic had undelivered events.
 pub(super) fn share_deletions(watched: &Watched) {
     for subscription in watched.subscriptions() {
         let Some(broker) = watched.broker() else { return };
-        subscription.status.deletions.set_lookup(move |topic_id| deleted_topic_ends(&broker, topic_id));
+        for topic in subscription.status.deletions.take_missed() {
+            // The loss is logged even if the ledger cannot be written.
+            let _ = record_expired(&broker, &topic, &subscription.config.group());
+        }
+        let convert = |DeletedTopic { id, name, ends }| Deletion { id, name, ends };
+        subscription.status.deletions.set_lookup(move || deleted_topics(&broker).into_iter().map(convert).collect());
     }
 }
 
@@ -121,7 +132,7 @@ pub(super) fn problems(
     let seq = oldest.seq.cast_unsigned();
     let failing = || codes::EVENTS_FAILING.of(subject, events(queue.failing, "failing"));
     let unhandled = || codes::EVENTS_UNHANDLED.of(subject, events(queue.pending, "pending"));
-    match waiting.and_then(|waiting| waiting.stuck_after(queue)) {
+    match waiting.and_then(|waiting| waiting.stuck_after(queue, seen.is_backlog_growing)) {
         Some(time) if queue.failing > 0 => problems.push(failing().warning_for(time, seq)),
         None if queue.failing > 0 => problems.push(failing().critical_if(false)),
         _ if !needs_worker => {}

@@ -16,6 +16,7 @@ mod error;
 mod group_configs;
 mod record;
 mod replica;
+mod service_groups;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ pub(crate) use record::{ConfigEntry, TopicRecord};
 use record::{LeaderEpochRecord, ProducerIdsRecord};
 use replica::CatalogueReplica;
 pub(crate) use replica::CatalogueRole;
+pub use service_groups::ServiceGroup;
 use store::{Change, Entries, Store};
 pub(crate) use topics::{Topic, TopicUsage, Topics, TopicsSnapshot};
 

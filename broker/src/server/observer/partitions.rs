@@ -114,10 +114,13 @@ fn as_shown(partition: &Partition, offset: i64) -> i64 {
     if partition.has_view() { partition.visible_position(offset, ReadFrom::Disk).unwrap_or(offset) } else { offset }
 }
 
-/// The offset after each partition's last record, if this broker has recently deleted the topic with this id. It may block.
+/// The topics that this broker has recently deleted, newest first. It may block.
 #[must_use]
-pub fn deleted_topic_ends(observer: &BrokerObserver, topic_id: uuid::Uuid) -> Option<Vec<i64>> {
-    let state = observer.observed.state.upgrade()?;
-    let deleted = state.metrics.deleted_topics.lock();
-    deleted.iter().find(|(id, _)| *id == topic_id).map(|(_, ends)| ends.clone())
+pub fn deleted_topics(observer: &BrokerObserver) -> Vec<crate::metrics::DeletedTopic> {
+    observer
+        .observed
+        .state
+        .upgrade()
+        .map(|state| state.metrics.deleted_topics.lock().clone().into())
+        .unwrap_or_default()
 }
