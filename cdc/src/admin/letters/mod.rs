@@ -11,7 +11,8 @@ mod redelivery;
 mod resolver;
 mod states;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::hash::BuildHasher;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -209,12 +210,30 @@ pub struct Count {
 /// The time and the position of an open letter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OpenLetter {
-    /// The record's timestamp.
+    /// The timestamp of its event's first letter.
     pub time_ms: i64,
     /// The record's partition.
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
+}
+
+/// The time of each replayed event's first letter, by a hash of its id. A replay that fails again must not reset its age.
+#[derive(Default)]
+struct Replays(HashMap<u64, i64>);
+
+impl Replays {
+    const EVENTS_MAX: usize = 10_000;
+
+    fn first_failure_ms(&mut self, record: &ConsumedRecord, state: Option<LetterState>) -> i64 {
+        let Some(id) = Letter(record).event_id() else { return record.timestamp_ms };
+        let key = self.0.hasher().hash_one((Letter(record).source(), id));
+        let time_ms = self.0.remove(&key).unwrap_or(record.timestamp_ms);
+        if state == Some(LetterState::Replayed) && self.0.len() < Self::EVENTS_MAX {
+            self.0.insert(key, time_ms);
+        }
+        time_ms
+    }
 }
 
 /// Counts a connector's letters. `known_slots` are those of the other connectors that are counted in this topic.
@@ -231,10 +250,11 @@ pub async fn count(config: &ConnectorConfig, known_slots: &[&str]) -> Result<Cou
         // Without the states, the letters would be read for nothing.
         access::check_states(&client, topic, &[AclOperation::Read]).await?;
         let owner = Owner::of(&client, config).await;
+        let mut replays = Replays::default();
         let denial = scan_with_states((&client, &client), topic, READ_BYTES, |record, state| {
             let (source, open) = (Letter(record).source(), u64::from(state == Some(LetterState::Open)));
-            let letter =
-                OpenLetter { time_ms: record.timestamp_ms, partition: record.partition, offset: record.offset };
+            let time_ms = replays.first_failure_ms(record, state);
+            let letter = OpenLetter { time_ms, partition: record.partition, offset: record.offset };
             let older = |known: Option<OpenLetter>| known.into_iter().chain((open > 0).then_some(letter)).min();
             if owner.owns(source) {
                 count.oldest_open = older(count.oldest_open);
