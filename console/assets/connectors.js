@@ -34,7 +34,7 @@ export function connector(name, settings) {
   const pause = button("Pause", () => openPauseForm(name));
   const resume = button("Resume", () => openResumeForm(name), "main");
   pause.hidden = resume.hidden = true;
-  const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : readOnly();
+  const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : settings.allowEventActions ? null : readOnly();
   const element = h("div", {}, heading(name, { parent: link("Connectors", "connectors"), actions }), notice, tiles.element,
     captured.element, charts, parts, h("h2", { id: "letters" }, "Dead letters"), letters.element, scheduled.element);
   const own = [];

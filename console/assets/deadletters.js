@@ -1,7 +1,7 @@
 // The dead letters of a connector or a share group, with forms to replay and dismiss them.
 
 import { command, quoted } from "./command.js";
-import { button, field, openForm, readOnly } from "./dialog.js";
+import { NO_EVENT_ACTIONS, button, field, openForm, readOnly } from "./dialog.js";
 import { Table, h, heading, link, setChildren, setText, tag } from "./dom.js";
 import { count, time } from "./format.js";
 import { fetchJson, post } from "./server.js";
@@ -22,7 +22,7 @@ export function deadLetters(scope, settings) {
     { title: "Key", class: "mono", node: (one) => link(one.key || "(none)", "topic", topic, "message", String(one.partition), String(one.offset)) },
     { title: "From", class: "nowrap optional", text: (one) => (one.group ? `${one.origin} (${one.group})` : one.origin) },
     { title: "Reason", text: (one) => one.reason },
-    { title: "", class: "nowrap", node: (one) => (one.state === "replayed" ? null : settings.allowEventActions ? actions(one) : readOnly()) },
+    { title: "", class: "nowrap", node: (one) => (one.state === "replayed" ? null : settings.allowEventActions ? actions(one) : readOnly(NO_EVENT_ACTIONS)) },
   ], { key: (one) => `${one.partition}:${one.offset} ${one.letter} ${one.state}`, label: "Dead letters", empty: "" });
   const element = h("div", { class: "letters" }, table.element, h("div", { class: "more" }, total, status));
   const send = (action, { partition, offset, letter }, correction) => post(`api/dead-letters/${action}`, { ...scope, partition, offset, letter, correction });

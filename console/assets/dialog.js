@@ -8,6 +8,8 @@ export const button = (text, onclick, kind) => h("button", { type: "button", cla
 
 export const readOnly = (reason = "Set ui.allow.writes=true to make changes here") => h("span", { class: "tag", title: reason }, "Read-only");
 
+export const NO_EVENT_ACTIONS = "This needs ui.allow.event.actions=true, and a login if other machines can reach the console";
+
 // Opens a form. It closes when `submit` resolves, unless that returns a message to show. An error is shown in the form.
 export function openForm({ title, content, action, isDangerous, submit }) {
   const status = h("p", { role: "status" });

@@ -1,7 +1,7 @@
 // Subscriptions: a list, and one of them with its failing and pending events.
 
 import { command, notices, operand } from "./command.js";
-import { button, openForm, readOnly } from "./dialog.js";
+import { NO_EVENT_ACTIONS, button, openForm, readOnly } from "./dialog.js";
 import { Table, Tiles, breakable, facts, h, heading, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
 import { count, duration, several, subscriptionState } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
@@ -43,7 +43,7 @@ export function subscription(name, { allowEventActions }) {
   const retryAll = button("Retry all", () => openRetryForm(send));
   retryAll.hidden = true;
   const events = h("div", { class: "events spaced", hidden: true }, h("h2", {}, "Failing events"), failing, none, more, h("h2", { id: "pending" }, "Pending events"), pending.element);
-  const element = h("div", {}, heading(name, { parent: link("Subscriptions", "subscriptions"), actions: allowEventActions ? retryAll : readOnly() }),
+  const element = h("div", {}, heading(name, { parent: link("Subscriptions", "subscriptions"), actions: allowEventActions ? retryAll : readOnly(NO_EVENT_ACTIONS) }),
     problems, tiles.element, events, h("h2", {}, "Delivery"), source);
 
   async function update() {

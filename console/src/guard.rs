@@ -137,10 +137,12 @@ impl Guard {
             && !headers.contains_key(ORIGIN);
         let is_event_action = caller.may_act_on_events && event_actions::PATHS.contains(&path);
         if !self.allow_writes && !is_login && !is_local_dismissal && !is_event_action {
-            return Err((
-                StatusCode::FORBIDDEN,
-                "the console is read-only; set ui.allow.writes=true to allow changes\n",
-            ));
+            let reason = if event_actions::PATHS.contains(&path) {
+                "the console is read-only; this needs ui.allow.event.actions=true, and a login if other machines can reach it\n"
+            } else {
+                "the console is read-only; set ui.allow.writes=true to allow changes\n"
+            };
+            return Err((StatusCode::FORBIDDEN, reason));
         }
         let is_foreign = text(&ORIGIN).is_some_and(|origin| origin.split_once("://").map(|(_, at)| at) != Some(host));
         if is_foreign || !headers.contains_key(WRITE_HEADER) {

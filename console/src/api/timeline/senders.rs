@@ -43,7 +43,9 @@ async fn add_by_row(lookup: &Lookup, events: &mut [Event]) {
     let mut claims = Vec::new();
     for (name, config) in &lookup.connectors {
         if !config.capture.is_enabled() {
-            let rows = outbox_rows(config, term, &[]).await.unwrap_or_default();
+            let mut rows = outbox_rows(config, term, &[]).await.unwrap_or_default();
+            // Once a row's own record is known, another one with its id is some other producer's copy.
+            rows.retain(|row| !events.iter().any(|event| event.sender.is_some() && is_row_of(row, event)));
             claims.push(Claim::new(name, events, |event| rows.iter().any(|row| is_row_of(row, event))));
         }
     }
