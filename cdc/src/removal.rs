@@ -130,6 +130,11 @@ impl Removal {
                  minute if you have done that"
             )));
         }
+        if table.subscription.is_some() {
+            self.plan
+                .losses
+                .push("the record of delivered events; a new subscription would receive them again".to_owned());
+        }
         self.add_rows(&events, "received events that no handler has taken").await
     }
 

@@ -117,7 +117,7 @@ impl Arguments {
                     || database::find(&self, &configured).await?.is_some_and(|it| it.removal.plan == removal.plan);
                 ensure!(
                     is_unchanged,
-                    "the service still uses these tables, so nothing was changed; stop that, and run this command again"
+                    "the service still uses these tables, so nothing was changed; stop the service, and run this command again"
                 );
                 removal.apply().await?;
             }

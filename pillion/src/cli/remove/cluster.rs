@@ -64,7 +64,7 @@ impl ClusterRemoval {
     pub(super) fn describe(&self, plan: &mut Plan) {
         if self.client.is_none() {
             plan.kept.push(
-                "its group and its progress, because no broker responds; repeat this command when one does".to_owned(),
+                "any consumer group and stored progress, because no broker responds; repeat this command when pillion runs".to_owned(),
             );
         }
         plan.objects.extend(self.group.iter().map(|group| format!("group {group}")));

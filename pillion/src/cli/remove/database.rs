@@ -1,9 +1,10 @@
 //! Finds the database of a section that is no longer in the file, and the objects to drop from it.
 
 use anyhow::{Context, Result, bail, ensure};
+use pillion_cdc::internal::backup::is_copy_of;
 use pillion_cdc::internal::inventory::{Inventory, Table, inspect_selected};
 use pillion_cdc::internal::removal::Removal;
-use pillion_cdc::{PostgresUrl, TableName};
+use pillion_cdc::{ConnectorConfig, PostgresUrl, TableName};
 
 use super::{Arguments, Found, Part};
 use crate::cli::configured::Configured;
@@ -37,6 +38,9 @@ pub(super) async fn find(arguments: &Arguments, configured: &Configured) -> Resu
         if let Some(slot) = arguments.slot() {
             let others =
                 Vec::from_iter(configured.connectors.iter().map(|(_, it)| it).filter(|it| is_here(&it.postgres)));
+            if is_named && arguments.slot.is_none() {
+                require_no_other_slot(&slot, &inventory, &others)?;
+            }
             removal.add_connector(&slot, &inventory, &others).await?;
             source = removal.source(&slot).await?;
         }
@@ -51,6 +55,24 @@ pub(super) async fn find(arguments: &Arguments, configured: &Configured) -> Resu
         bail!("both {} and {} have such objects; choose one with --postgres", first.address, second.address);
     }
     Ok(all.into_iter().next())
+}
+
+/// Fails if the section seems to have named another slot, which would retain WAL unnoticed after the removal.
+fn require_no_other_slot(default: &str, inventory: &Inventory, configured: &[&ConnectorConfig]) -> Result<()> {
+    let is_explained = |name: &str| {
+        let mut slots = configured.iter().map(|it| it.slot.as_str()).chain([default]);
+        slots.any(|slot| slot == name || is_copy_of(slot, name))
+    };
+    if inventory.slots.iter().all(|it| it.name != default)
+        && let Some(other) = inventory.slots.iter().find(|it| !it.is_active && !is_explained(&it.name))
+    {
+        bail!(
+            "the database has no slot {default}, but no section uses its slot {0}. If that was this connector's slot, add \
+             --slot {0}. To keep it, add --slot {default}",
+            other.name
+        );
+    }
+    Ok(())
 }
 
 /// Whether a table belongs to the subscription. One that was never used does not record its subscription.
@@ -71,7 +93,11 @@ async fn databases(arguments: &Arguments, configured: &Configured) -> Result<Vec
         sections.map(|(name, url)| (url.clone(), *name == arguments.name && arguments.postgres.is_none())),
     );
     urls.sort_by_key(|(_, is_named)| !is_named);
-    let variable = format!("{}_DATABASE_URL", arguments.name.to_uppercase());
+    let mut variable = format!("{}_DATABASE_URL", arguments.name.to_uppercase());
+    // These are the names in a project that was created without a list of services.
+    if arguments.name == "app" && config::variable(&variable).is_none() {
+        variable = "DATABASE_URL".to_owned();
+    }
     if let Some(url) = &arguments.postgres {
         urls.insert(0, (url.parse().context("--postgres")?, true));
     } else if urls.iter().all(|(_, is_named)| !is_named)

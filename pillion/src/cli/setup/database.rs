@@ -132,7 +132,7 @@ impl Database {
         }
         if let Some(object) = self.objects().apply(&self.url).await?.first() {
             lines.push(format!(
-                "note    the database's owner does not own {object}, so it needs --no-owner to restore a dump"
+                "note    the database's owner does not own {object}, so it needs --no-owner to restore a dump, and an administrator for --clean"
             ));
         }
         Ok(lines)
