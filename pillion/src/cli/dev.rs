@@ -134,6 +134,11 @@ impl Arguments {
             let applied = KeptAddress::apply(kept.as_deref().or(file.parent())?, &mut options);
             applied.inspect_err(|error| tracing::warn!("the database URLs are temporary: {error:#}")).ok()
         });
+        if let Some((file, kept)) = file.zip(kept.as_ref())
+            && let Err(error) = super::project::link_data_directory(file, kept)
+        {
+            tracing::warn!(%error, "other commands will find the databases only if you set their variables");
+        }
         let mut postgres = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             started = EmbeddedPostgres::start(options) => started?,

@@ -19,7 +19,9 @@ use crate::config;
 pub(super) const FILE: &str = "pillion.toml";
 /// The folder in which `pillion dev` keeps its lock and the URLs of its databases.
 pub(super) const DEV_DIRECTORY: &str = ".pillion-dev";
-/// The ids under which commands declare `--config`.
+/// A link in that folder to its counterpart in the last `--data-dir`.
+const DATA_LINK: &str = "data-dir";
+/// The ids under which commands declare `--config`. Only those with the first one use databases.
 const FLAG_IDS: [&str; 3] = ["config", "configuration_files", "configs"];
 /// The commands whose standard error is a log, which may be JSON.
 const SERVICES: [&str; 3] = ["run", "broker", "cdc"];
@@ -38,7 +40,7 @@ pub(super) enum Files {
     /// They are on its command line.
     Named(Vec<String>),
     /// The project's file was added to its command line. `command` is empty for a subcommand.
-    Project { path: PathBuf, command: String },
+    Project { path: PathBuf, command: String, uses_databases: bool },
     /// The folder has a file that the command could use, but has not read.
     Unread,
 }
@@ -88,7 +90,9 @@ pub(super) fn parse(
             if *is_project {
                 let top = matches.subcommand().filter(|(_, inner)| inner.subcommand().is_none());
                 let command = top.map(|(name, _)| name.to_owned()).unwrap_or_default();
-                return Ok((matches, Files::Project { path: path.clone(), command }));
+                let mut levels = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
+                let uses_databases = levels.any(|it| it.ids().any(|id| id == FLAG_IDS[0]));
+                return Ok((matches, Files::Project { path: path.clone(), command, uses_databases }));
             }
             is_unread = true;
         }
@@ -118,13 +122,14 @@ impl Files {
     /// Reports an implicit file, and makes the commands that this process prints find the same configuration.
     pub(super) fn announce(&self) {
         match self {
-            Self::Project { path, command } if SERVICES.contains(&&**command) => {
+            Self::Project { path, command, .. } if SERVICES.contains(&&**command) => {
                 SERVICE_FILE.get_or_init(|| path.display().to_string());
             }
-            Self::Project { path, command } => {
+            Self::Project { path, command, uses_databases } => {
                 commands::set_files(&[]);
                 let folder = path.parent().unwrap_or(Path::new(""));
-                let uses_dev = !DEPLOYING.contains(&&**command) && config::use_variables(dev_variables(folder));
+                let uses_dev =
+                    *uses_databases && !DEPLOYING.contains(&&**command) && config::use_variables(dev_variables(folder));
                 let databases = if uses_dev { " and the databases of `pillion dev`" } else { "" };
                 if path == Path::new(FILE) || uses_dev {
                     let name = escaped(&path.display().to_string());
@@ -160,14 +165,29 @@ impl Files {
 
 /// The variables of the `pillion dev` that is running the project in `parent`; none if it has stopped.
 fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
-    let directory = parent.join(DEV_DIRECTORY);
+    let own = parent.join(DEV_DIRECTORY);
+    let linked = own.join(DATA_LINK);
     let is_held = |lock: File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-    if !File::open(directory.join("lock")).is_ok_and(is_held) {
+    let Some(directory) = [own, linked].into_iter().find(|it| File::open(it.join("lock")).is_ok_and(is_held)) else {
         return BTreeMap::new();
-    }
+    };
     let text = config::read_text(&directory.join("env")).unwrap_or_default();
     let assignments = text.lines().filter_map(|line| line.strip_prefix("export ")?.split_once('='));
     assignments.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// Lets commands find the databases of a `pillion dev` that runs the project's `file` with `--data-dir`.
+pub(super) fn link_data_directory(file: &Path, data_directory: &Path) -> std::io::Result<()> {
+    let own = std::path::absolute(file.with_file_name(DEV_DIRECTORY))?;
+    let target = std::path::absolute(data_directory.join(DEV_DIRECTORY))?;
+    if own == target || !Candidate::find().is_some_and(|it| it.is_project && it.path == file) {
+        return Ok(());
+    }
+    std::fs::create_dir_all(&own)?;
+    std::fs::write(own.join(".gitignore"), "*\n")?;
+    // There may be no earlier link.
+    let _ = std::fs::remove_file(own.join(DATA_LINK));
+    std::os::unix::fs::symlink(target, own.join(DATA_LINK))
 }
 
 /// Logs the file that a service has read without `--config`.
@@ -204,7 +224,7 @@ mod tests {
         }
         assert_eq!(
             files("dev --keep orders", true),
-            Files::Project { path: "Cargo.toml".into(), command: "dev".into() }
+            Files::Project { path: "Cargo.toml".into(), command: "dev".into(), uses_databases: true }
         );
         assert_eq!(files("status", false), Files::Unread);
         for line in ["run --config src", "topic create t -c src", "topic list --config=src"] {
