@@ -25,3 +25,17 @@ async fn only_a_file_with_the_newer_defaults_is_read_without_being_named() -> Re
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn commands_use_the_databases_of_pillion_dev_only_while_it_runs() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    std::fs::set_permissions(&folder, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    let command = |line: &str| Pillion::new(line).current_dir(&folder);
+    command("init shop").succeed().await?;
+    let mut dev = command("dev --data-dir data --listen 127.0.0.1:0 --set ui.listen=127.0.0.1:0").start().await?;
+    assert!(command("subscription failing shop").succeed().await?.contains("no event is failing"));
+    assert!(command("setup --apply").fail().await?.contains("SHOP_DATABASE_URL is not set"));
+    dev.terminate().await?;
+    assert!(command("subscription failing shop").fail().await?.contains("SHOP_DATABASE_URL is not set"));
+    Ok(())
+}

@@ -14,7 +14,7 @@ mod week;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use pillion_test_kit::{Pillion, Running, wait_for};
@@ -236,6 +236,15 @@ async fn until_problems(running: &Running, condition: impl Fn(&str) -> bool) -> 
 async fn until_healthy(running: &Running) -> Result<()> {
     running.until_ready().await?;
     until_problems(running, |list| list == "[]").await.map(drop)
+}
+
+/// Waits until the broker with this data directory has stored that the group belongs to a service.
+async fn until_counted_as_service(data: &Path, group: &str) -> Result<()> {
+    let is_stored = || async {
+        let contents = files(&data.join("__pillion_catalogue-0")).into_iter().flat_map(fs::read);
+        Ok(String::from_utf8_lossy(&Vec::from_iter(contents).concat()).find(&format!("service-group/{group}")))
+    };
+    wait_for("the group to count as a service's", is_stored).await.map(drop)
 }
 
 /// The arguments of the first command in a message that starts with `words`.

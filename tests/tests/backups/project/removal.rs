@@ -3,7 +3,7 @@
 use anyhow::Result;
 use pillion_test_kit::Pillion;
 
-use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
+use super::{INSERT, Project, TEN_SLOTS, printed_command, until_counted_as_service, until_healthy, until_problems};
 use crate::scene::{EVENTS, until};
 
 #[tokio::test]
@@ -69,6 +69,32 @@ async fn the_last_service_is_removed_without_a_broker_and_keeps_its_own_outbox()
     );
     assert_eq!(project.objects().await?, "outbox");
     Ok(())
+}
+
+#[tokio::test]
+async fn the_slot_of_a_renamed_service_is_not_left_behind() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    project.delete_section("connector.orders")?;
+    project.delete_section("subscription.orders")?;
+    let url = format!("postgresql://postgres@{}/orders", project.proxy.address());
+    let remove = project.in_folder("postgres", "remove service app --yes").envs([("DATABASE_URL", url)]);
+    assert!(remove.fail().await?.contains("add --slot pillion_orders."));
+    remove.args(["--slot", "pillion_orders"]).succeed().await?;
+    assert_eq!(project.objects().await?, "");
+    Ok(())
+}
+
+#[tokio::test]
+async fn deleting_a_topic_does_not_hide_the_records_that_a_service_has_not_read() -> Result<()> {
+    let running =
+        Pillion::server("broker").set(["ui.stuck.time.ms=1s", "group.initial.rebalance.delay.ms=0"]).start().await?;
+    running.cli("produce t").input("1\n").succeed().await?;
+    let mut mailer = running.cli("consume t --group mailer").spawn()?;
+    until_counted_as_service(running.data(), "mailer").await?;
+    mailer.terminate().await?;
+    running.cli("produce t").input("2\n").succeed().await?;
+    running.cli("topic delete t").succeed().await?;
+    until_problems(&running, |list| list.contains("The topic was deleted") && list.contains("mailer")).await.map(drop)
 }
 
 #[tokio::test]

@@ -2,11 +2,11 @@
 //! Every command runs in the project's folder as it was printed.
 
 use anyhow::{Context, Result};
-use pillion_test_kit::{Pillion, Running, wait_for};
+use pillion_test_kit::{Pillion, Running};
 use serde_json::Value;
 
-use super::{INSERT, Project, SERVICES, printed_command, until_problems};
-use crate::scene::{EVENTS, files, until};
+use super::{INSERT, Project, SERVICES, printed_command, until_counted_as_service, until_problems};
+use crate::scene::{EVENTS, until};
 
 const TAKE_ALL: &str =
     "DO $$ BEGIN LOOP PERFORM pillion.received_events_take(100); EXIT WHEN NOT FOUND; END LOOP; END $$";
@@ -32,6 +32,18 @@ async fn the_monitor_fails_exactly_when_events_are_stuck() -> Result<()> {
     week.project.edit("pillion.toml", "ui.stuck.time.ms = '2s'", "")?;
     week.stop_a_worker_and_break_its_handler().await?;
     week.remove_a_subscription().await
+}
+
+#[tokio::test]
+async fn a_replay_that_fails_again_does_not_reset_the_age_of_its_event() -> Result<()> {
+    let project = Project::in_one_file("ui.stuck.time.ms = '10s'").await?;
+    let running = project.in_folder("relay", "run").start().await?;
+    project.execute(&format!("{INSERT} VALUES ('no topic!', 'k', 'Placed', '1')")).await?;
+    let first = until_problems(&running, |list| list.contains("the oldest has waited")).await?;
+    project.in_folder("relay", &printed_command(&first, "dead-letter replay")?).succeed().await?;
+    let second = until_problems(&running, |list| list.contains("replay 0:") && !list.contains("replay 0:0")).await?;
+    assert!(second.contains("critical"), "{second}");
+    Ok(())
 }
 
 impl Week {
@@ -85,12 +97,7 @@ impl Week {
     /// The deployment that renames the group also restarts pillion.
     async fn rename_a_group(&mut self) -> Result<()> {
         let mut mailer = self.command(&format!("consume {EVENTS} --group mailer")).spawn()?;
-        let is_stored = || async {
-            let contents =
-                files(&self.project.path("pillion-data/__pillion_catalogue-0")).into_iter().flat_map(std::fs::read);
-            Ok(String::from_utf8_lossy(&Vec::from_iter(contents).concat()).find("service-group/mailer"))
-        };
-        wait_for("the group to count as a service's", is_stored).await?;
+        until_counted_as_service(&self.project.path("pillion-data"), "mailer").await?;
         mailer.terminate().await?;
         self.restart().await?;
         self.deliver(3).await?;
