@@ -110,7 +110,7 @@ fn store_queue(status: &mut SubscriptionSnapshot, queue: Queue, trend: &mut Tren
     let age_ms = queue.oldest.as_ref().map_or(0, |event| event.age_ms);
     // A table that is refilled as workers take events stays a little below its limit.
     let is_full = queue.pending >= pending_max - pending_max / 20;
-    status.is_backlog_growing = trend.update(Sample { time, pending: queue.pending, age_ms }, is_full);
+    status.is_backlog_growing = trend.update(Sample { time, pending: queue.pending, lag: status.lag, age_ms }, is_full);
     status.queue = Some(queue);
 }
 

@@ -63,6 +63,8 @@ pub struct SubscriptionSnapshot {
     pub advanced_at: Option<Instant>,
     /// Whether events have arrived faster than the workers took them during the last minutes.
     pub is_backlog_growing: bool,
+    /// The offsets that wait in its topics, if the broker is in this process.
+    pub lag: Option<u64>,
 }
 
 /// A shared handle to a subscription's status.
@@ -83,6 +85,11 @@ impl SubscriptionStatus {
     pub fn stand_by(&self) {
         self.set(SubscriptionState::Standby, None);
         self.update(|status| status.queue = None);
+    }
+
+    /// Sets the number of offsets that wait in its topics.
+    pub fn set_lag(&self, lag: u64) {
+        self.update(|status| status.lag = Some(lag));
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut SubscriptionSnapshot) -> T) -> T {

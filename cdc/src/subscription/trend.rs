@@ -9,8 +9,11 @@ const INTERVAL: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
     pub(super) time: Instant,
+    /// The number of events in the table.
     pub(super) pending: u64,
-    /// The age of the oldest event.
+    /// The offsets that wait in the topics, if that is known.
+    pub(super) lag: Option<u64>,
+    /// The age of the oldest event in the table.
     pub(super) age_ms: u64,
 }
 
@@ -18,20 +21,22 @@ pub(super) struct Sample {
 pub(super) struct Trend {
     older: Option<Sample>,
     newer: Option<Sample>,
-    is_growing: bool,
 }
 
 impl Trend {
-    /// Returns whether both the size and the age have risen. A full table cannot show that, so it keeps its last result.
+    /// Returns whether the backlog has grown. The size and the age of a full table stay level, so its topics decide.
     pub(super) fn update(&mut self, sample: Sample, is_full: bool) -> bool {
         if self.newer.is_none_or(|newer| sample.time.duration_since(newer.time) >= INTERVAL) {
             self.older = self.newer.replace(sample);
         }
-        if !is_full {
-            self.is_growing =
-                self.older.is_some_and(|older| sample.pending > older.pending && sample.age_ms > older.age_ms);
+        let Some(older) = self.older else { return false };
+        if is_full {
+            return sample
+                .lag
+                .zip(older.lag)
+                .is_some_and(|(lag, older_lag)| sample.pending + lag > older.pending + older_lag);
         }
-        self.is_growing
+        sample.pending > older.pending && sample.age_ms > older.age_ms
     }
 }
 
@@ -39,26 +44,30 @@ impl Trend {
 mod tests {
     use super::*;
 
-    /// The result after ten minutes, in a table for 1,000 events.
-    fn is_growing(pending: fn(u64) -> u64, age_ms: fn(u64) -> u64) -> bool {
+    /// The result after ten minutes, with a table for 1,000 events.
+    fn is_growing(backlog: fn(u64) -> u64, age_ms: fn(u64) -> u64) -> bool {
         let start = Instant::now();
         let mut trend = Trend::default();
+        let mut result = false;
         for second in 0..600 {
-            let pending = pending(second).min(1000);
-            trend.update(
-                Sample { time: start + Duration::from_secs(second), pending, age_ms: age_ms(second) },
-                pending == 1000,
-            );
+            let time = start + Duration::from_secs(second);
+            let pending = backlog(second).min(1000);
+            let lag = Some(backlog(second) - pending);
+            result = trend.update(Sample { time, pending, lag, age_ms: age_ms(second) }, pending == 1000);
         }
-        trend.is_growing
+        result
     }
 
     #[test]
     fn a_backlog_grows_unless_its_size_or_its_age_falls() {
         assert!(is_growing(|second| second, |second| second));
-        assert!(is_growing(|second| 5 * second, |second| second));
         assert!(!is_growing(|second| 900 - second, |second| second));
         assert!(!is_growing(|second| second, |second| 900 - second));
-        assert!(!is_growing(|_| 1000, |second| second));
+    }
+
+    #[test]
+    fn the_topics_show_whether_the_backlog_of_a_full_table_grows() {
+        assert!(is_growing(|second| 2000 + second, |_| 7));
+        assert!(!is_growing(|second| (7 * second).min(2400 - second), |second| second));
     }
 }

@@ -47,8 +47,8 @@ codes! {
         "The broker discarded records that it may have acknowledged.",
         "Run `pillion outbox audit --repair`, and check other producers' records.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
-        "Retention deleted records that an active group had not read. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",
-        "Raise the retention or fix its consumers. `pillion outbox republish --help` shows how to send events again, to every group.";
+        "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",
+        "Unless the topic was deleted, raise the retention or fix its consumers. `pillion outbox republish --help` shows how to send events again, to every group.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
         "Correct that node's `--cluster`. If the set should have its data, follow the steps in that node's log.";
@@ -120,7 +120,7 @@ codes! {
         "A subscription's handler has failed for an event. It is critical once the event has waited for `ui.stuck.time.ms`.",
         "Run `pillion subscription failing NAME` to see the errors, and how to discard an event. After you have fixed the cause, run `pillion subscription retry NAME --all`.";
     EVENTS_UNHANDLED = "events-unhandled", Critical, "events wait for a worker",
-        "The same event has been a subscription's oldest for five minutes. It is critical once that event has waited for `ui.stuck.time.ms`.",
+        "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining.",
         "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event, and so its key, for a minute.", "Give the handler a timeout.";

@@ -62,6 +62,8 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
         // A subscription commits without joining its group. In its other states, it reports its own problem.
         if let Some(own) = subscriptions.iter().find(|it| it.config.group() == *group.name) {
             let includes = own.config.topic_filter();
+            let lag = |it: &Backlog| u64::try_from(it.consumable.end - it.position?).ok();
+            own.status.set_lag(group.partitions.iter().filter(|it| includes(&it.topic)).filter_map(lag).sum());
             group.has_members = matches!(own.status.snapshot().state, Delivering | Degraded | Standby);
             group.partitions.retain(|it| group.has_members && includes(&it.topic));
         }
