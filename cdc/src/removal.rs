@@ -232,10 +232,12 @@ impl Removal {
     async fn add_unpublished(&mut self, slot: &str, publication: Option<&Publication>) {
         let mut count: Option<u64> = None;
         if let Some(Publication { name, .. }) = publication {
+            // A logical message is an event too, unless its prefix, which follows ten bytes, is one of pillion's own.
             let query = format!(
                 "SELECT CASE WHEN count(*) < {PEEKED_CHANGES_MAX}
-                    THEN count(*) FILTER (WHERE chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')) END
-                 FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX}, 'proto_version', '1', 'publication_names', {})",
+                    THEN count(*) FILTER (WHERE chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')
+                        OR chr(get_byte(data, 0)) = 'M' AND substring(data FROM 11 FOR 7) <> 'pillion') END
+                 FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX}, 'proto_version', '1', 'publication_names', {}, 'messages', 'true')",
                 literal(slot),
                 literal(&identifier(name))
             );

@@ -80,8 +80,9 @@ impl BrokerState {
         // The lock makes a subscription that has noticed the deletion wait for the entry.
         let mut deleted = self.metrics.deleted_topics.lock();
         let stable = Vec::from_iter(topic.partitions.iter().map(|it| it.offsets().last_stable_offset));
-        let ends: Vec<_> = topic.partitions.iter().map(|it| it.consumable()).map(|it| it.end.max(it.start)).collect();
-        self.record_unread(name, &ends);
+        let ranges = Vec::from_iter(topic.partitions.iter().map(|it| it.consumable()));
+        let ends = ranges.iter().map(|it| it.end.max(it.start)).collect();
+        self.record_unread(name, &ranges);
         let is_online = topic.partitions.iter().all(|it| !it.is_offline());
         self.discard_topic(&mut leftovers, &topic);
         // Records after the last stable offset may be committed although nobody can read them any more.
@@ -91,15 +92,18 @@ impl BrokerState {
         Ok(())
     }
 
-    /// Records a loss for each service's group whose offsets are below the `ends` of a topic that is being deleted.
-    fn record_unread(&self, topic: &str, ends: &[i64]) {
+    /// Records a loss for each service's group that has not read all of a deleted topic's `ranges` of offsets.
+    fn record_unread(&self, topic: &str, ranges: &[std::ops::Range<i64>]) {
         for (group, _) in self.catalogue.service_groups().unwrap_or_default() {
             // At the time 0, a group counts as active however long ago its members left.
             let state = self.groups.shard(&group).and_then(|shard| {
                 shard.ask(|core, _| (core.readings(&group, 0).remove(topic), core.member_count(&group)))
             });
             let Ok((Some(reading), members)) = state else { continue };
-            if (0..).zip(ends).any(|(index, end)| reading.offsets.get(&index).is_some_and(|offset| offset < end)) {
+            // Members that have committed nothing in a partition may have started at its end.
+            let position = |index: i32| reading.offsets.get(&index).copied().or((members == 0).then_some(0));
+            if (0..).zip(ranges).any(|(index, range)| position(index).is_some_and(|it| it.max(range.start) < range.end))
+            {
                 let kind = if members > 0 { LossKind::Expired } else { LossKind::Unattended };
                 let subject = Subject { kind, topic: Some(topic.to_owned()), group: Some(group) };
                 let detail = "The topic was deleted before the group had committed all its records.";

@@ -29,9 +29,14 @@ async fn a_service_is_removed_only_when_unused_and_confirmed_and_can_be_added_ag
 
     let running = project.run().await?;
     project.send(4..=5).await?;
+    project
+        .execute(
+            "SELECT pg_logical_emit_message(true, prefix, '{}') FROM unnest(ARRAY['outbox', 'pillion.context']) prefix",
+        )
+        .await?;
     let before = project.objects().await?;
     let plan = remove("service orders --dry-run").succeed().await?;
-    for line in ["no handler has taken: 3", "not published: 2", "dismissed: 1", "slot pillion_orders_backup_"] {
+    for line in ["no handler has taken: 3", "not published: 3", "dismissed: 1", "slot pillion_orders_backup_"] {
         assert!(plan.contains(line), "{plan}");
     }
     assert!(remove("service orders").fail().await?.contains("--yes"));
@@ -92,7 +97,9 @@ async fn deleting_a_topic_does_not_hide_the_records_that_a_service_has_not_read(
     let mut mailer = running.cli("consume t --group mailer").spawn()?;
     until_counted_as_service(running.data(), "mailer").await?;
     mailer.terminate().await?;
-    running.cli("produce t").input("2\n").succeed().await?;
+    // The group has no offset in the added partition.
+    running.cli("topic alter t --partitions 2").succeed().await?;
+    running.cli("produce t --partition 1").input("2\n").succeed().await?;
     running.cli("topic delete t").succeed().await?;
     until_problems(&running, |list| list.contains("The topic was deleted") && list.contains("mailer")).await.map(drop)
 }
