@@ -105,7 +105,7 @@ fn of_subscription(problem: Problem, name: &str, is_running: bool, watched: &Wat
 /// Removes the problem of a former subscription's group if its table is listed.
 pub(super) fn hide_explained(problems: &mut Vec<Problem>) {
     let tables = problems.iter().filter(|it| it.code == codes::SUBSCRIPTION_MISSING.name);
-    let groups = Vec::from_iter(tables.map(|it| it.reveals.group.clone()));
+    let groups = Vec::from_iter(tables.map(|it| it.reveals.group.clone()).filter(Option::is_some));
     problems.retain(|it| it.code != codes::GROUP_STALLED.name || !groups.contains(&it.reveals.group));
 }
 
