@@ -87,7 +87,7 @@ async fn retention_deletes_nothing_while_a_failed_row_could_look_published() -> 
     let refusal = outbox.server(&[RETENTION, "on.error=skip"]).fail().await?;
     assert!(refusal.contains("would delete the skipped rows"), "{refusal}");
     let refusal = outbox.server(&[RETENTION, "delivery=at-least-once"]).fail().await?;
-    assert!(refusal.contains("schedule `pillion outbox prune`"), "{refusal}");
+    assert!(refusal.contains("schedule `pillion outbox prune --older-than 7d`"), "{refusal}");
 
     outbox.insert_old("bad name", "bad").await?;
     outbox.insert_old("order", "good").await?;
