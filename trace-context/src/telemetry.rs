@@ -26,6 +26,7 @@ mod diagnostics;
 mod direct_span;
 mod escape;
 mod exporter;
+mod failure;
 mod layers;
 mod log_line;
 mod log_pipeline;

@@ -19,6 +19,7 @@ use tracing::instrument::WithSubscriber as _;
 use super::TelemetryError;
 use super::diagnostics::Diagnostics;
 use super::escape::shorten;
+use super::failure;
 use super::negotiation::{Exporters, Negotiation};
 use super::settings::{CollectorSettings, Protocol, Signal};
 use crate::redact;
@@ -114,12 +115,16 @@ impl Delivery {
             if !reason.contains(&details.message) {
                 reason = format!("{reason}: {}", details.message);
             }
+            if let Some(status) = self.negotiation.take_refusal() {
+                reason = failure::with_http_status(&reason, status);
+            }
+            let fix = failure::fix(&reason);
             let reason = self.mask(&reason);
             if !was_failing {
                 tracing::warn!(
                     endpoint,
                     reason,
-                    "cannot export {signal}; they are dropped until the collector recovers. If it is running, check OTEL_EXPORTER_OTLP_ENDPOINT and OTEL_EXPORTER_OTLP_PROTOCOL"
+                    "cannot export {signal}; they are dropped until the collector recovers. {fix}"
                 );
             }
             return Err(OTelSdkError::InternalFailure(reason));

@@ -7,10 +7,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
 use http::header::CONTENT_TYPE;
+use http::{Request, StatusCode};
 use opentelemetry_http::HttpClient as _;
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use parking_lot::Mutex;
 
 use super::TelemetryError;
 use super::exporter::HttpTransport;
@@ -49,6 +50,8 @@ pub(super) struct Negotiation {
     chosen: OnceLock<Protocol>,
     http: CollectorSettings,
     transport: HttpTransport,
+    /// The error status of the current export's last probe.
+    refusal: Mutex<Option<StatusCode>>,
 }
 
 impl Negotiation {
@@ -59,7 +62,7 @@ impl Negotiation {
         };
         // A probe that hangs must leave time to report the error of gRPC.
         let transport = HttpTransport::new(&CollectorSettings { timeout: http.timeout / 2, ..http.clone() })?;
-        Ok(Self { chosen, http, transport })
+        Ok(Self { chosen, http, transport, refusal: Mutex::default() })
     }
 
     pub(super) fn exporters<E>(
@@ -96,6 +99,12 @@ impl Negotiation {
         }
     }
 
+    /// The status with which the endpoint has refused HTTP during the last export, if no protocol is chosen yet.
+    pub(super) fn take_refusal(&self) -> Option<StatusCode> {
+        let refusal = self.refusal.lock().take();
+        if self.chosen.get().is_some() { None } else { refusal }
+    }
+
     async fn until_http_is_accepted(&self) {
         let mut delay = PROBE_DELAY;
         loop {
@@ -113,7 +122,12 @@ impl Negotiation {
         let Ok(response) = self.transport.send_bytes(request).await else { return false };
         // An error of gRPC and a gateway's default page have the status 200 too.
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-        response.status().is_success() && !content_type.contains("grpc") && !content_type.contains("html")
+        if content_type.contains("grpc") {
+            return false;
+        }
+        let status = response.status();
+        *self.refusal.lock() = (!status.is_success()).then_some(status);
+        status.is_success() && !content_type.contains("html")
     }
 }
 

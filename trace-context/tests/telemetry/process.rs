@@ -40,6 +40,7 @@ async fn process_has_one_tracer_from_init_and_none_before() {
     let late = telemetry::tracer().unwrap().start("after shutdown");
     assert!(!late.span_context().is_valid());
     check_export_warnings().await;
+    check_refusals_without_a_protocol().await;
 }
 
 /// A failed export logs one warning, with the collector's reason and without the credentials that it quotes.
@@ -60,5 +61,24 @@ async fn check_export_warnings() {
             warnings.iter().filter(|warning| warning.text.contains(&endpoint) && warning.text.contains(expected));
         assert_eq!(matching.count(), 1, "{expected}: {warnings:?}");
         assert!(warnings.iter().all(|warning| !warning.target.starts_with("opentelemetry")), "{warnings:?}");
+    }
+}
+
+/// The warning has the collector's status and the variable to check, whichever protocol the collector speaks.
+async fn check_refusals_without_a_protocol() {
+    let http = async |responses| format!("http://{}", HttpCollector::start(responses).await.address);
+    let grpc = Collector::start_with_script(vec![Err(Status::permission_denied("no"))]);
+    for (endpoint, reason, variable) in [
+        (http(&[(StatusCode::UNAUTHORIZED, ""); 9]).await, "status code: 401", "OTLP_HEADERS"),
+        (http(&[(StatusCode::FORBIDDEN, ""); 9]).await, "status code: 403", "OTLP_HEADERS"),
+        (http(&[(StatusCode::NOT_FOUND, ""); 9]).await, "status code: 404", "OTLP_ENDPOINT"),
+        (grpc.endpoint(), "gRPC code: PermissionDenied", "OTLP_HEADERS"),
+    ] {
+        export(&endpoint, &[]).await;
+        let warnings = telemetry::recent_warnings();
+        let is_expected = |text: &str| {
+            [&endpoint, reason, variable].iter().all(|part| text.contains(part)) && !text.contains("http2")
+        };
+        assert!(warnings.iter().any(|warning| is_expected(&warning.text)), "{reason}: {warnings:?}");
     }
 }
