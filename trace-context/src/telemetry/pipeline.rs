@@ -117,9 +117,12 @@ impl Drop for SpanPipeline {
 pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
     static INSTANCE_ID: LazyLock<String> = LazyLock::new(|| RandomIdGenerator::default().new_trace_id().to_string());
     let attributes = settings.resource_attributes.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
+    // Jaeger takes a child that ends after its parent for clock skew, unless both spans name the same host.
+    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Resource::builder_empty()
         .with_detector(Box::new(TelemetryResourceDetector))
         .with_attribute(KeyValue::new("service.instance.id", INSTANCE_ID.as_str()))
+        .with_attribute(KeyValue::new("host.name", host_name))
         .with_attributes(attributes)
         .with_attribute(KeyValue::new(SERVICE_NAME, settings.service_name.clone()))
         .build()

@@ -37,3 +37,14 @@ async fn a_process_has_an_instance_id_unless_it_is_given_one() {
     assert_eq!(received[0].resource_attribute("service.instance.id").map(str::len), Some(32));
     assert_eq!(received[1].resource_attribute("service.instance.id"), Some("orders-0"));
 }
+
+#[tokio::test]
+async fn a_process_names_its_host_unless_it_is_given_a_name() {
+    let mut collector = Collector::start().await;
+    for attributes in ["", "host.name=node-1"] {
+        assert_eq!(export(&collector.endpoint(), &[("OTEL_RESOURCE_ATTRIBUTES", attributes)]).await, DELIVERED);
+    }
+    let received = collector.received(6).await;
+    assert_eq!(received[0].resource_attribute("host.name"), rustix::system::uname().nodename().to_str().ok());
+    assert_eq!(received[1].resource_attribute("host.name"), Some("node-1"));
+}
