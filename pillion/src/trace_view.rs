@@ -17,6 +17,28 @@ use tokio_util::task::TaskTracker;
 /// A span is on the page this soon after it has ended: a person is waiting for it.
 const SENT_EVERY: Duration = Duration::from_millis(200);
 
+/// The variable in `.pillion-dev/env` that marks an endpoint as a receiver of `pillion dev`, and not the user's collector.
+pub(crate) const DEV_ENDPOINT: &str = "OTEL_PILLION_DEV_ENDPOINT";
+
+/// The environment's telemetry settings, without the endpoint that `.pillion-dev/env` sets for the services.
+pub(crate) fn telemetry_settings() -> Result<TelemetrySettings> {
+    let mut settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
+    if let Ok(endpoint) = std::env::var(DEV_ENDPOINT) {
+        ignore_endpoint(&mut settings, &endpoint);
+    }
+    Ok(settings)
+}
+
+/// Turns off each signal that would be exported to `endpoint`, which is a URL without a path.
+pub(crate) fn ignore_endpoint(settings: &mut TelemetrySettings, endpoint: &str) {
+    let is_ignored = |collector: &CollectorSettings| {
+        collector.endpoint.strip_prefix(endpoint).is_some_and(|path| path.is_empty() || path.starts_with('/'))
+    };
+    settings.export.take_if(|spans| is_ignored(&spans.collector));
+    settings.metrics.take_if(|metrics| is_ignored(&metrics.collector));
+    settings.logs.take_if(|logs| is_ignored(&logs.collector));
+}
+
 /// The running view; it ends when dropped.
 #[derive(Debug)]
 pub(crate) struct TraceView {
@@ -36,9 +58,14 @@ impl TraceView {
     /// # Errors
     /// When no port or no thread is to be had.
     pub(crate) fn start_if_wanted(settings: &TelemetrySettings) -> Result<Option<Self>> {
+        Self::is_wanted(settings).then(|| Self::start(0)).transpose()
+    }
+
+    /// Whether traces are neither sent elsewhere nor disabled.
+    pub(crate) fn is_wanted(settings: &TelemetrySettings) -> bool {
         let says = |name: &str, value: &str| std::env::var(name).is_ok_and(|said| said.eq_ignore_ascii_case(value));
         let is_unwanted = says("OTEL_SDK_DISABLED", "true") || says("OTEL_TRACES_EXPORTER", "none");
-        if settings.export.is_some() || is_unwanted { Ok(None) } else { Self::start(0).map(Some) }
+        settings.export.is_none() && !is_unwanted
     }
 
     /// Starts the receiver on `port`; 0 picks a free one.
@@ -98,6 +125,10 @@ impl Drop for TraceView {
 }
 
 impl TraceAddress {
+    pub(crate) fn port(self) -> u16 {
+        self.0.port()
+    }
+
     /// What makes a service send its spans here.
     pub(crate) fn environment(self) -> [(&'static str, String); 3] {
         [

@@ -45,7 +45,7 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let mut settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
+        let mut settings = crate::trace_view::telemetry_settings()?;
         // The receiver is dropped last, after everything that sends spans to it.
         let traces = TraceView::start_if_wanted(&settings)?;
         let adjust = |settings: &mut TelemetrySettings| {

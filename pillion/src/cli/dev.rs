@@ -6,16 +6,17 @@ mod connector;
 mod database;
 mod isolation;
 mod plan;
+mod receiver;
 mod repair;
 mod subscription;
+mod variables;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use pillion_cdc::TableName;
-use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::TelemetrySettings;
 
 use self::address::KeptAddress;
@@ -57,7 +58,8 @@ broker's address.
 
 The web console shows the traces that your service exports with OTLP over HTTP; the variables
 to set are printed at startup. The receiver is not started if OTEL_* variables send traces
-elsewhere or disable them, unless --otlp-port is given.")]
+elsewhere or disable them, unless --otlp-port is given. A project's .pillion-dev/env has these
+variables, the databases' URLs and KAFKA_BOOTSTRAP_SERVERS.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,
@@ -75,7 +77,7 @@ pub(super) struct Arguments {
     /// Use this section's own database, or this ignored setting, as --config has it; can be repeated
     #[arg(long, value_name = "NAME", requires = "config")]
     keep: Vec<String>,
-    /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port]
+    /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port, which a project keeps]
     #[arg(long, value_name = "PORT")]
     otlp_port: Option<u16>,
     #[command(flatten)]
@@ -108,33 +110,45 @@ impl PostgresFlags {
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         // The receiver is dropped last, after this process has flushed its spans.
-        let traces = match self.otlp_port {
-            Some(port) => Some(TraceView::start(port).context("cannot use --otlp-port")?),
-            None => {
-                TraceView::start_if_wanted(&TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?)?
-            }
-        };
+        let (view, chosen) = receiver::start(self.otlp_port, self.state_parent())?;
         let adjust = |settings: &mut TelemetrySettings| {
-            if let Some(traces) = traces.as_ref().filter(|_| settings.export.is_none()) {
-                traces.take_spans_of(settings);
-            }
+            settings.export = chosen.export;
+            settings.metrics = chosen.metrics;
+            settings.logs = chosen.logs;
         };
-        process::run_adjusted(Kind::Conversation, None, adjust, self.run(traces.as_ref().map(TraceView::store)))
+        process::run_adjusted(Kind::Conversation, None, adjust, self.run(view.as_ref()))
     }
 
-    async fn run(mut self, traces: Option<TraceStore>) -> Result<()> {
+    /// The folder of `.pillion-dev`; `None` if the addresses are temporary.
+    fn state_parent(&self) -> Option<&Path> {
+        let file = self.configuration.config.first()?;
+        match &self.broker.data_dir {
+            Some(directory) => Some(directory),
+            None if file.starts_with("/dev") => None,
+            None => file.parent(),
+        }
+    }
+
+    async fn run(mut self, view: Option<&TraceView>) -> Result<()> {
         let stop = signals::stop_on_signal()?;
+        let traces = view.map(TraceView::store);
+        let state_parent = self.state_parent().map(Path::to_owned);
         let kept = self.broker.data_dir.take();
         // Settings are checked before PostgreSQL is started for them.
         self.plan("postgresql://postgres@127.0.0.1:1/")?;
 
         let mut options = std::mem::take(&mut self.postgres).options(kept.as_ref().map(|kept| kept.join("postgres")));
-        let file = self.configuration.config.first().filter(|file| kept.is_some() || !file.starts_with("/dev"));
-        let address = file.and_then(|file| {
-            let applied = KeptAddress::apply(kept.as_deref().or(file.parent())?, &mut options);
+        let address = state_parent.and_then(|parent| {
+            let applied = KeptAddress::apply(&parent, &mut options);
             applied.inspect_err(|error| tracing::warn!("the database URLs are temporary: {error:#}")).ok()
         });
-        if let Some((file, kept)) = file.zip(kept.as_ref())
+        // A port that the user chose, such as 4318, may belong to a real collector at the next start.
+        if let Some((address, view)) = address.as_ref().zip(view)
+            && self.otlp_port.is_none()
+        {
+            address.keep_receiver_port(view.address().port())?;
+        }
+        if let Some((file, kept)) = self.configuration.config.first().zip(kept.as_ref())
             && let Err(error) = super::project::link_data_directory(file, kept)
         {
             tracing::warn!(%error, "other commands will find the databases only if you set their variables");
@@ -151,12 +165,22 @@ impl Arguments {
             for name in plan.databases.clone() {
                 repairs.push(plan.prepare(&name).await?);
             }
-            let banner = banner::Banner::new(&plan, address.as_ref())?;
+            let banner = banner::Banner::new(&plan, address.as_ref());
+            let mut exports = variables::of_databases(&plan.server, &plan.isolation.variables);
+            exports.extend(variables::of_jdbc(&plan.server, &plan.isolation.variables));
+            exports.extend(match &traces {
+                Some(traces) => variables::of_receiver(&traces.endpoint()),
+                None => variables::of_collector(config::variable),
+            });
             let mut sidecar = Sidecar::start_except(plan.configuration, &plan.held).await?;
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
             let serving = async {
+                if let Some(address) = &address {
+                    exports.extend(sidecar.broker_address().map(variables::of_broker));
+                    address.write_variables(&exports.join("\n"))?;
+                }
                 until(|| sidecar.is_on_hold || repairs.iter().all(|it| it.has_started(&mut sidecar.parts))).await;
                 sidecar.announce()?;
                 banner.print(&sidecar, repairs.iter().find_map(Repair::first_connector), traces.as_ref())?;

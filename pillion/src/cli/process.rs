@@ -55,7 +55,7 @@ fn run_boxed(
     if kind == Kind::Service {
         pillion_broker::reserve_descriptors();
     }
-    let mut settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
+    let mut settings = crate::trace_view::telemetry_settings()?;
     if !log_level::is_in_environment() {
         settings.log_filter = level.unwrap_or(if kind == Kind::Service { "info" } else { "warn" }).to_owned();
     }

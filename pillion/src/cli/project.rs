@@ -163,7 +163,7 @@ impl Files {
     }
 }
 
-/// The variables of the `pillion dev` that is running the project in `parent`; none if it has stopped.
+/// The database URLs of the `pillion dev` that is running the project in `parent`; none if it has stopped.
 fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
     let own = parent.join(DEV_DIRECTORY);
     let linked = own.join(DATA_LINK);
@@ -173,7 +173,8 @@ fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
     };
     let text = config::read_text(&directory.join("env")).unwrap_or_default();
     let assignments = text.lines().filter_map(|line| line.strip_prefix("export ")?.split_once('='));
-    assignments.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    let databases = assignments.filter(|(_, value)| value.starts_with("postgresql://"));
+    databases.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
 /// Lets commands find the databases of a `pillion dev` that runs the project's `file` with `--data-dir`.

@@ -67,3 +67,32 @@ fn services_are_told_where_to_send_and_by_what() {
     let collector = settings.unwrap().export.unwrap().collector;
     assert_eq!((collector.protocol, collector.endpoint), (Protocol::HttpProtobuf, view.address.endpoint()));
 }
+
+#[test]
+fn only_the_receivers_own_endpoint_is_ignored() {
+    for (endpoint, is_kept) in
+        [("http://127.0.0.1:2", false), ("http://127.0.0.1:2/v1/traces", false), ("http://127.0.0.1:20", true)]
+    {
+        let lookup = |name: &str| name.ends_with("_ENDPOINT").then(|| endpoint.to_owned());
+        let mut settings = TelemetrySettings::from_lookup("pillion", "1", lookup).unwrap();
+        ignore_endpoint(&mut settings, "http://127.0.0.1:2");
+        assert_eq!([settings.export.is_some(), settings.metrics.is_some(), settings.logs.is_some()], [is_kept; 3]);
+    }
+}
+
+#[test]
+fn every_signal_is_accepted_in_compressed_chunks() {
+    let view = TraceView::start(0).unwrap();
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(b"\x0a\x00").unwrap();
+    let body = encoder.finish().unwrap();
+    let headers = "host: localhost\r\ncontent-encoding: gzip\r\ntransfer-encoding: chunked\r\nconnection: close";
+    for signal in ["traces", "metrics", "logs"] {
+        let mut stream = TcpStream::connect(view.address.0).unwrap();
+        write!(stream, "POST /v1/{signal} HTTP/1.1\r\n{headers}\r\n\r\n{:x}\r\n", body.len()).unwrap();
+        stream.write_all(&body).unwrap();
+        stream.write_all(b"\r\n0\r\n\r\n").unwrap();
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(response.starts_with("HTTP/1.1 200"), "{signal}: {response}");
+    }
+}

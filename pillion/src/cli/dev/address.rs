@@ -1,4 +1,4 @@
-//! Keeps PostgreSQL's port and password from one start to the next, so that the services' URLs stay valid.
+//! Keeps the ports and PostgreSQL's password from one start to the next, so that the services' URLs stay valid.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,6 +12,8 @@ use crate::embedded_postgres::{EmbeddedPostgresOptions, new_password, write_secr
 
 /// The system assigns higher ports to other programs at random.
 const PORTS: Range<u16> = 20_000..32_000;
+/// It is not a part of the file `address`, whose password an older build would then replace.
+const RECEIVER_FILE: &str = "otlp-port";
 
 pub(super) struct KeptAddress {
     directory: PathBuf,
@@ -30,7 +32,7 @@ impl KeptAddress {
         let stored = text.trim().strip_prefix("1 ").and_then(|rest| rest.split_once(' '));
         let (port, password) = stored.and_then(|(port, password)| Some((port.parse().ok()?, password))).unzip();
         if options.port == 0 {
-            let mut ports = port.into_iter().chain((0..100).map(|_| rand::random_range(PORTS)));
+            let mut ports = candidate_ports(port);
             options.port = ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).unwrap_or(0);
             if let Some(port) = port.filter(|port| *port != options.port) {
                 tracing::warn!("another program uses port {port}, so the database URLs have changed");
@@ -41,9 +43,33 @@ impl KeptAddress {
         Ok(Self { directory, _lock: lock })
     }
 
-    /// Writes the `export` lines for the services, and returns their file.
-    pub(super) fn write_variables(&self, lines: &str) -> Result<PathBuf> {
-        let path = self.directory.join("env");
-        write_secret(&path, lines).map(|()| path)
+    pub(super) fn keep_receiver_port(&self, port: u16) -> Result<()> {
+        if let Some(earlier) = self.directory.parent().and_then(receiver_port).filter(|earlier| *earlier != port) {
+            tracing::warn!("another program uses port {earlier}, so OTEL_EXPORTER_OTLP_ENDPOINT has changed");
+        }
+        write_secret(&self.directory.join(RECEIVER_FILE), &format!("1 {port}"))
     }
+
+    pub(super) fn variables_file(&self) -> PathBuf {
+        self.directory.join("env")
+    }
+
+    /// Replaces the `export` lines for the services atomically, because a script may be waiting for the file.
+    pub(super) fn write_variables(&self, lines: &str) -> Result<()> {
+        let path = self.variables_file();
+        let temporary = path.with_extension("tmp");
+        write_secret(&temporary, lines)?;
+        fs::rename(temporary, &path).with_context(|| format!("cannot write {}", path.display()))
+    }
+}
+
+/// The trace receiver's last port, from `.pillion-dev` in `parent`.
+pub(super) fn receiver_port(parent: &Path) -> Option<u16> {
+    let text = crate::config::read_text(&parent.join(DEV_DIRECTORY).join(RECEIVER_FILE)).ok()?;
+    text.trim().strip_prefix("1 ")?.parse().ok()
+}
+
+/// The ports to try, beginning with that of the last start.
+pub(super) fn candidate_ports(kept: Option<u16>) -> impl Iterator<Item = u16> {
+    kept.into_iter().chain((0..100).map(|_| rand::random_range(PORTS)))
 }

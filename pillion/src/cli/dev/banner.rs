@@ -19,25 +19,23 @@ pub(super) struct Banner {
 }
 
 impl Banner {
-    /// Also writes the file of variables that the banner names.
     pub(super) fn new(
         Plan { server, isolation, configuration, databases, outside, .. }: &Plan,
         address: Option<&KeptAddress>,
-    ) -> Result<Self> {
+    ) -> Self {
         let mut databases: String = databases.iter().map(|name| format!("PostgreSQL  {server}{name}\n")).collect();
         databases.extend(outside.iter().map(|url| format!("Outside     {url} is used as configured\n")));
         databases.extend(isolation.ignored.iter().map(|name| format!("Ignored     {name} (see --keep)\n")));
-        let exports = isolation.variables.iter().map(|(variable, name)| format!("export {variable}={server}{name}"));
-        let exports = Vec::from_iter(exports);
+        let exports = super::variables::of_databases(server, &isolation.variables);
         let advice = match address {
             None if exports.is_empty() && std::path::Path::new(crate::cli::project::FILE).is_file() => {
                 "To use this folder's pillion.toml, add --config pillion.toml.".into()
             }
             _ if exports.is_empty() => "With a migration tool or several services, begin with `pillion init`.".into(),
             Some(address) => {
-                let file = address.write_variables(&exports.join("\n"))?;
+                let file = address.variables_file();
                 format!(
-                    "Give your services these variables, or run `. {}`:\n  {}",
+                    "Run `. {}` to give your services the variables for Kafka, tracing and these databases:\n  {}",
                     file.display(),
                     exports.join("\n  ")
                 )
@@ -48,7 +46,7 @@ impl Banner {
             let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
             first != Some(pillion_broker::SecurityProtocol::Plaintext)
         });
-        Ok(Self { server: server.clone(), databases, advice, is_secured })
+        Self { server: server.clone(), databases, advice, is_secured }
     }
 
     pub(super) fn print(
