@@ -75,9 +75,9 @@ pub mod internal {
     pub use crate::admin::snapshot::request_resync;
     pub use crate::backoff::Backoff;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
-    pub use crate::config::declare_topic;
     pub use crate::config::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, schedule_table, tolerate_migrations};
+    pub use crate::config::{declare_topic, set_connector_name};
     pub use crate::connector::renaming::{former_connector, introduce, mark_slot_as_named};
     pub use crate::postgres::log_url_warnings;
     pub use crate::postgres::quoting::shell_word;
@@ -88,6 +88,7 @@ pub mod internal {
     pub use crate::setup::split_at_slot;
     pub use crate::status::contexts::{UnreadableContexts, unreadable_contexts};
     pub use crate::status::moved_keys::{MovedKeys, moved_keys};
+    pub use crate::status::untraced::lacks_trace_context;
     pub use crate::status::{Flow, Obstacle, accepted_gap, dismiss_gap, flow, keyless_table};
     pub use crate::status::{
         ScheduleStatus, clear_pause, prune_error, schedule_status, schedule_tables, set_prune_error,

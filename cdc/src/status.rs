@@ -22,6 +22,7 @@ mod schedule;
 mod stream;
 mod table_restore;
 mod tables;
+pub(crate) mod untraced;
 
 pub use flow::{Flow, Obstacle, flow};
 pub use gap::{accepted_gap, dismiss_gap};
@@ -132,6 +133,7 @@ struct Shared {
     last_error_time_ms: AtomicI64,
     unexpanded_payloads: AtomicU64,
     unreadable_contexts: Mutex<contexts::UnreadableContexts>,
+    untraced_events: Mutex<untraced::UntracedEvents>,
     moved_keys: Mutex<Vec<moved_keys::MovedKeys>>,
     destinations: Mutex<destinations::Destinations>,
     failures: AtomicU64,

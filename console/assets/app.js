@@ -136,7 +136,7 @@ function showNavigation(seen) {
   const isMonitor = seen.user?.isMonitor ?? true;
   const listed = {
     overview: isMonitor, broker: isMonitor, connectors: seen.connectors.length > 0, subscriptions: seen.subscriptions.length > 0,
-    traces: seen.hasTraces, sagas: seen.hasSagas, access: seen.hasUsers, replicas: seen.hasReplicaSet,
+    traces: seen.hasTraces || seen.hasTraceAdvice, sagas: seen.hasSagas, access: seen.hasUsers, replicas: seen.hasReplicaSet,
   };
   for (const [name, isListed] of Object.entries(listed)) document.querySelector(`nav a[data-view=${name}]`).hidden = !isListed;
 }

@@ -1,7 +1,7 @@
 // The list of traces, with search, filters and a plot of duration over time.
 
 import { Axes, axisMaximum } from "./chart.js";
-import { h, heading, href, outside, setText, tag } from "./dom.js";
+import { facts, h, heading, href, outside, setChildren, setText, tag } from "./dom.js";
 import { clock, count, microseconds, several } from "./format.js";
 import { fetchJson, refresh } from "./server.js";
 import { serviceChips } from "./services.js";
@@ -25,13 +25,16 @@ export function traces(query) {
   const figure = h("figure", { hidden: true }, h("figcaption", {}, h("b", {}, "Duration"), total), axes.element);
   const list = h("ol", { class: "traces card", hidden: true });
   const empty = h("p", { class: "empty", hidden: true });
-  const element = h("div", {}, heading("Traces"), filters.element, figure, list, empty);
+  const advice = h("div", { class: "notice", hidden: true });
+  const element = h("div", {}, heading("Traces"), advice, filters.element, figure, list, empty);
   let [latest, shown] = [0, ""];
 
   async function update() {
     const mine = ++latest;
     const found = await fetchJson("api/traces", { ...filters.values(), limit: SHOWN });
     if (mine !== latest || shown === (shown = JSON.stringify(found))) return;
+    advice.hidden = !found.advice;
+    if (found.advice) setChildren(advice, [h("p", {}, found.advice.summary), facts(found.advice.fixes)]);
     filters.element.hidden = found.endpoint == null;
     filters.offer(found.services);
     figure.hidden = list.hidden = found.traces.length === 0;

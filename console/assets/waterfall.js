@@ -152,7 +152,7 @@ function spanRow({ span, depth, descendants, hasErrorBelow, isMatch }, state, po
     },
   });
   const label = h("button", { type: "button", class: "label", id: `span-${span.spanId}`, title: `${span.service}: ${span.name}`, "aria-expanded": String(isOpen) },
-    h("b", {}, span.service), h("span", { class: "operation" }, span.name), span.eventType && tag(span.eventType, "event"),
+    h("b", {}, span.service), h("span", { class: "operation" }, span.name), span.route && tag(span.route), span.eventType && tag(span.eventType, "event"),
     span.isError && tag("error", "bad"), isCollapsed && tag(`+${descendants}`, hasErrorBelow ? "bad" : ""));
   const classes = ["span", span.isError && "error", isOpen && "open", isMatch && "match"].filter(Boolean).join(" ");
   return h("div", { class: classes, "data-service": span.service, style: serviceColour(span.service), onclick: () => toggle(state.open, span.spanId) },

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::api::timeline::{Consumer, Event, Lookup, Timeline};
 pub use crate::config::console_settings;
 pub use crate::server::log_start_warnings;
+pub use crate::traces::advice::TraceAdvice;
 pub use crate::watched::{show_backups, show_empty_directory, subscription_started};
 
 /// The list of problems.

@@ -37,4 +37,9 @@ pub use tracestate::{InvalidTraceState, MAX_TRACESTATE_BYTES, MAX_TRACESTATE_MEM
 pub mod internal {
     pub use crate::properties::format_baggage;
     pub use crate::tls_failure::TlsFailure;
+
+    /// The attribute of a relay's span that names its connector.
+    pub const CONNECTOR_ATTRIBUTE: &str = "pillion.connector.name";
+    /// The attribute of a delivery's span that names its subscription.
+    pub const SUBSCRIPTION_ATTRIBUTE: &str = "messaging.destination.subscription.name";
 }

@@ -48,10 +48,17 @@ pub struct KafkaOptions {
     pub(crate) recovers: bool,
     /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
     pub(crate) configured: Vec<(String, Vec<crate::postgres::TableName>)>,
+    /// See [`set_connector_name`].
+    pub(crate) connector_name: Option<String>,
     /// Whether the configuration sets `slot.name`.
     pub(crate) has_named_slot: bool,
     /// Whether `on.error` applies to a row that lacks a column. In production a wrong setting must not divert every row.
     pub(crate) tolerates_missing_columns: bool,
+}
+
+/// Sets the name that the connector's spans show, which is that of its section.
+pub fn set_connector_name(config: &mut super::ConnectorConfig, name: &str) {
+    config.kafka.connector_name = Some(name.to_owned());
 }
 
 /// For `pillion dev`: `on.error` applies to a row that lacks a column, and `schedule.table` may be absent if it is optional.
@@ -141,6 +148,7 @@ impl Default for KafkaOptions {
             declared_topics: Default::default(),
             recovers: false,
             configured: Vec::new(),
+            connector_name: None,
             has_named_slot: false,
             tolerates_missing_columns: false,
             schedule: ScheduleOptions::default(),

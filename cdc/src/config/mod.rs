@@ -24,7 +24,7 @@ mod tests;
 mod topic_creation;
 
 pub use debezium::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
-pub use kafka::{KafkaOptions, declare_topic, tolerate_migrations};
+pub use kafka::{KafkaOptions, declare_topic, set_connector_name, tolerate_migrations};
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
 pub use schedule::schedule_table;

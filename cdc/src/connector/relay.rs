@@ -11,6 +11,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
 use pillion_trace_context::conventions::{self, operation_type};
+use pillion_trace_context::internal::CONNECTOR_ATTRIBUTE;
 use pillion_trace_context::telemetry::{self, RecordTracer, RecordTracerProvider};
 use pillion_trace_context::{TraceContext, causes};
 
@@ -43,18 +44,24 @@ pub(super) struct RelaySpan {
 }
 
 impl Relay {
-    pub(super) fn new(client_id: &str, bootstrap_servers: &[String]) -> Relay {
+    pub(super) fn new(name: Option<&str>, client_id: &str, bootstrap_servers: &[String]) -> Relay {
         // Made once: what is exported is decided before any connector starts.
-        Relay::by(telemetry::record_tracer_provider(), client_id, bootstrap_servers)
+        Relay::by(telemetry::record_tracer_provider(), name, client_id, bootstrap_servers)
     }
 
-    fn by(provider: Option<&RecordTracerProvider>, client_id: &str, bootstrap_servers: &[String]) -> Relay {
+    fn by(
+        provider: Option<&RecordTracerProvider>,
+        name: Option<&str>,
+        client_id: &str,
+        bootstrap_servers: &[String],
+    ) -> Relay {
         let mut common = vec![
             KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
             KeyValue::new(conventions::MESSAGING_OPERATION_NAME, "relay"),
             KeyValue::new(conventions::MESSAGING_OPERATION_TYPE, operation_type::SEND),
             KeyValue::new(conventions::MESSAGING_CLIENT_ID, Arc::<str>::from(client_id)),
         ];
+        common.extend(name.map(|name| KeyValue::new(CONNECTOR_ATTRIBUTE, Arc::<str>::from(name))));
         common.extend(cluster(bootstrap_servers));
         Relay { tracer: provider.map(|provider| provider.tracer(conventions::scope("pillion-cdc"))), common }
     }

@@ -112,7 +112,8 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
 
 impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     async fn sessions(&mut self, router: &Router) -> Result<(), ConnectorError> {
-        let relay = Relay::new(&self.config.client_id, &self.config.bootstrap_servers);
+        let name = self.config.kafka.connector_name.as_deref();
+        let relay = Relay::new(name, &self.config.client_id, &self.config.bootstrap_servers);
         let config = self.config.clone();
         let via = Via { config: &config, router, relay: &relay };
         let mut refusals = Refusals::default();

@@ -11,7 +11,7 @@ use opentelemetry::trace::{Link, Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
 use pillion_client::{ConsumedRecord, Header};
 use pillion_trace_context::conventions::{self, operation_type};
-use pillion_trace_context::internal::format_baggage;
+use pillion_trace_context::internal::{SUBSCRIPTION_ATTRIBUTE, format_baggage};
 use pillion_trace_context::telemetry::{RecordTracer, record_tracer_provider};
 use pillion_trace_context::{Propagators, TracingSpanContext};
 use ring::digest::{Context, SHA256};
@@ -239,6 +239,7 @@ fn describe(
         KeyValue::new(conventions::MESSAGING_OPERATION_NAME, "deliver"),
         KeyValue::new(conventions::MESSAGING_OPERATION_TYPE, operation_type::PROCESS),
         KeyValue::new(conventions::MESSAGING_CONSUMER_GROUP_NAME, config.group()),
+        KeyValue::new(SUBSCRIPTION_ATTRIBUTE, config.name.clone()),
         KeyValue::new(conventions::MESSAGING_DESTINATION_NAME, Arc::clone(&record.topic)),
         KeyValue::new(conventions::MESSAGING_DESTINATION_PARTITION_ID, record.partition.to_string()),
         KeyValue::new(conventions::MESSAGING_KAFKA_OFFSET, record.offset),

@@ -102,6 +102,7 @@ pub(super) fn summary(connector: &WatchedConnector, watched: &Watched) -> Value 
         "openDeadLetters": watched.open_letters(&connector.name),
         "staleTables": connector.status.tables().filter(|table| table.stale.is_some()).count(),
         "schedule": schedule::summary(connector, watched),
+        "lacksTraceContext": pillion_cdc::internal::lacks_trace_context(&connector.status),
         "sessions": seen.sessions,
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),

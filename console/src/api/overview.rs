@@ -55,6 +55,7 @@ pub(super) async fn overview(
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "allowEventActions": caller.may_act_on_events && watched.permits(Role::Operator),
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Operator),
+        "hasTraceAdvice": watched.permits(Role::Administrator) && super::traces::advice(&watched).is_some(),
         "hasSagas": has_sagas && watched.permits(Role::Operator),
         "hasUsers": is_monitor && (watched.is_secured() || watched.viewer().user().is_some()),
         "leaderHost": watched.replica_set().and_then(|set| leader_host(&set.status())),

@@ -3,6 +3,7 @@
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use pillion_cdc::internal::lacks_trace_context;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -11,7 +12,9 @@ use super::rows::{Rows, json_response, respond};
 use super::{Api, Page};
 use crate::memory::Reservation;
 use crate::traces::TraceStore;
+use crate::traces::advice::TraceAdvice;
 use crate::traces::view::{self, TraceFilter};
+use crate::watched::Watched;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Order {
@@ -41,6 +44,7 @@ pub(super) async fn list(
     Query(page): Query<Page>,
 ) -> Result<Response, ApiError> {
     let (traces, rows) = (api.watched.traces(), Rows::new(memory.bytes() / 3));
+    let advice = advice(&api.watched);
     let search = move || {
         let mut listing = traces.as_ref().map(|traces| view::list(traces, &filter)).unwrap_or_default();
         if order.sort == Sort::Slowest {
@@ -49,6 +53,7 @@ pub(super) async fn list(
         listing.traces.sort_by_key(view::Summary::rank);
         let members = json!({
             "endpoint": traces.as_ref().map(TraceStore::endpoint),
+            "advice": advice,
             "stored": listing.stored,
             "services": listing.services,
             "total": listing.traces.len(),
@@ -58,6 +63,13 @@ pub(super) async fn list(
         respond(members, [("traces", rows.filled(shown.map(|summary| json!(summary))))])
     };
     Ok(memory.run_blocking(search).await?)
+}
+
+/// The advice for the services whose events have no trace context.
+pub(super) fn advice(watched: &Watched) -> Option<TraceAdvice> {
+    let connectors = watched.connectors();
+    let untraced = connectors.iter().filter(|connector| lacks_trace_context(&connector.status));
+    TraceAdvice::for_connectors(&Vec::from_iter(untraced.map(|connector| connector.name.as_str())))
 }
 
 /// Handles `/api/trace`.

@@ -8,6 +8,7 @@
 //!
 //! Invariant: the store is bounded, whatever it is sent. Idle polls are evicted first, then the oldest trace.
 
+pub(crate) mod advice;
 mod intake;
 mod receiver;
 mod store;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as AnyValue;
 use opentelemetry_proto::tonic::common::v1::{AnyValue as Wrapped, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link, SpanKind};
+use pillion_trace_context::internal::{CONNECTOR_ATTRIBUTE, SUBSCRIPTION_ATTRIBUTE};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::TraceStore;
-use super::store::{StoredSpan, Trace, TraceId};
+use super::store::{StoredSpan, Trace, TraceId, label};
 
 /// The largest integer that a browser reads exactly.
 const EXACT_MAX: u64 = 1 << 53;
@@ -190,6 +191,7 @@ fn span_view(stored: &StoredSpan, start: u64) -> Value {
         "service": *stored.service,
         "name": span.name,
         "eventType": stored.event_type.as_deref(),
+        "route": span.attributes.iter().find_map(route),
         "kind": kind,
         "startUs": microseconds(start, stored.start),
         "durationUs": microseconds(stored.start, stored.end),
@@ -199,6 +201,16 @@ fn span_view(stored: &StoredSpan, start: u64) -> Value {
         "events": span.events.iter().map(|event| event_view(event, start)).collect::<Vec<_>>(),
         "links": span.links.iter().map(link_view).collect::<Vec<_>>(),
     })
+}
+
+/// The label that distinguishes spans of the same name: a relay's service, or a delivery's subscription.
+fn route(attribute: &KeyValue) -> Option<String> {
+    let direction = match attribute.key.as_str() {
+        CONNECTOR_ATTRIBUTE => "from",
+        SUBSCRIPTION_ATTRIBUTE => "to",
+        _ => return None,
+    };
+    Some(format!("{direction} {}", label(value(attribute.value.as_ref()).as_str()?)))
 }
 
 fn event_view(event: &Event, start: u64) -> Value {

@@ -9,6 +9,7 @@ use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::internal::{inspect_schedule, letters};
+use pillion_console::internal::TraceAdvice;
 use pillion_console::internal::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
 use serde_json::{Value, json};
 
@@ -76,11 +77,17 @@ impl Arguments {
         };
         let report = Report::read(&running, &Vec::from_iter(chosen.iter().map(|it| &it.config)), &subscriptions).await;
         let (mut examined, has_several) = (Vec::new(), chosen.len() + subscriptions.len() > 1);
+        let mut untraced = Vec::new();
         for one in &chosen {
             if has_several && !self.json {
                 writeln!(std::io::stdout(), "{}connector {}", if examined.is_empty() { "" } else { "\n" }, one.name)?;
             }
-            examined.push((json!({ "connector": one.name }), of_connector(one, &running, &report, self.json).await));
+            let mut subject = json!({ "connector": one.name });
+            if report.lacks_trace_context(&one.config) {
+                subject["traceAdvice"] = json!(TraceAdvice::for_connectors(&[&one.name]));
+                untraced.push(one.name.as_str());
+            }
+            examined.push((subject, of_connector(one, &running, &report, self.json).await));
         }
         // With `--connector`, the slots and tables of the configuration's other parts would look abandoned.
         let hazards = if self.connectors.is_partial() { Vec::new() } else { leftovers(&chosen, &subscriptions).await };
@@ -109,6 +116,7 @@ impl Arguments {
                 writeln!(std::io::stdout(), "\nprocess")?;
             }
             shared.iter().for_each(print);
+            TraceAdvice::for_connectors(&untraced).iter().for_each(print_advice);
         }
         match failed {
             0 => Ok(()),
@@ -279,4 +287,12 @@ fn print(Line { check, verdict, message, .. }: &Line) {
         &mut std::io::stdout().lock(),
         &[row([&verdict, &check, &without_library_terms(&commands::with_files(message))])],
     );
+}
+
+fn print_advice(TraceAdvice { summary, fixes }: &TraceAdvice) {
+    let mut stdout = std::io::stdout().lock();
+    let rows = Vec::from_iter(fixes.iter().map(|(cause, fix)| vec![format!("  {cause}"), commands::with_files(fix)]));
+    // Advice never changes the exit code.
+    let _ = writeln!(stdout, "\nAdvice: {summary}");
+    let _ = write_columns(&mut stdout, &rows);
 }

@@ -37,6 +37,9 @@ impl Connector {
         if is_given(settings, keys::SLOT_NAME) {
             pillion_cdc::internal::mark_slot_as_named(&mut config);
         }
+        if let Some(name) = &section {
+            pillion_cdc::internal::set_connector_name(&mut config, name);
+        }
         Self { section, config, uses_own_broker }
     }
 }

@@ -44,7 +44,7 @@ fn traceparent(event: &OutboxEvent) -> String {
 }
 
 fn relay(spans: Option<&RecordTracerProvider>) -> Relay {
-    Relay::by(spans, "relay-1", &["[::1]:9092".to_owned(), "other:9093".to_owned()])
+    Relay::by(spans, Some("orders"), "relay-1", &["[::1]:9092".to_owned(), "other:9093".to_owned()])
 }
 
 /// Relays one event with a recording sampler; the span's fate is up to `end`.
@@ -105,6 +105,7 @@ fn the_span_lasts_from_commit_to_acknowledgement_and_is_the_rows_child() {
         ("messaging.kafka.message.key", "42"),
         ("pillion.outbox.event_type", "OrderPlaced"),
         ("messaging.client.id", "relay-1"),
+        ("pillion.connector.name", "orders"),
         ("server.address", "::1"),
         ("server.port", "9092"),
         ("messaging.batch.message_count", ""),

@@ -1,6 +1,7 @@
 //! Messages of the stream, row by row: routed and sent, passed over because they are published already, or poison.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -139,8 +140,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return self.poison(position, reason.into(), poison).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
-        let report = |error| self.via.config.status.add_unreadable_context(&position, error);
+        let mut context_error = None;
+        let report = |error| context_error = Some(error);
         let routed = self.via.router.route_reporting(&layout, row, time_ms, report);
+        self.note_context(routed.as_ref().ok(), context_error, &position, time_ms);
         if routed.as_ref().is_ok_and(|event| *event.topic != *BENCHMARK_TOPIC)
             && !self.writer.sent().is_read_from_table()
             && let Some(id) = &position.id
@@ -155,6 +158,23 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
             Err(error) => self.poison(position, error.into(), poison).await,
+        }
+    }
+
+    /// Records in the status whether an event's trace context was present, missing or unreadable.
+    fn note_context(
+        &self,
+        event: Option<&OutboxEvent>,
+        error: Option<impl Display>,
+        position: &RowPosition,
+        time_ms: i64,
+    ) {
+        let status = &self.via.config.status;
+        if let Some(event) = event.filter(|event| *event.topic != *BENCHMARK_TOPIC) {
+            status.note_trace_context(event.trace.is_some() || error.is_some(), time_ms);
+        }
+        if let Some(error) = error {
+            status.add_unreadable_context(position, error);
         }
     }
 
@@ -200,8 +220,12 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if let Some(bytes) = cut_from {
             return self.poison(position, RouteError::TooLarge { bytes }.into(), poison).await;
         }
-        let report = |error| self.via.config.status.add_unreadable_context(&position, error);
-        match self.via.router.route_emitted_reporting(content, commit_time_micros.div_euclid(1000), report) {
+        let time_ms = commit_time_micros.div_euclid(1000);
+        let mut context_error = None;
+        let report = |error| context_error = Some(error);
+        let routed = self.via.router.route_emitted_reporting(content, time_ms, report);
+        self.note_context(routed.as_ref().ok(), context_error, &position, time_ms);
+        match routed {
             Ok(event) if may_be_refused(&event) => {
                 Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
             }

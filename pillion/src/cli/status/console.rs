@@ -93,6 +93,8 @@ pub(super) struct Connector {
     /// `outbox` or `tables`; earlier releases do not send it.
     capture: Option<String>,
     pub(super) published: u64,
+    #[serde(default)]
+    pub(super) lacks_trace_context: bool,
     pub(super) last_error: Option<String>,
     pub(super) paused: Option<Pause>,
     schedule: Option<Schedule>,

@@ -76,6 +76,11 @@ impl Report {
         Some((&found.state, self.of(&Subject::named("connector", &found.name))))
     }
 
+    /// Whether the process exports spans, and this connector's recent events have had no trace context.
+    pub(in crate::cli) fn lacks_trace_context(&self, config: &ConnectorConfig) -> bool {
+        self.overview.iter().flat_map(|it| &it.connectors).any(|it| it.is(config) && it.lacks_trace_context)
+    }
+
     /// The problems of a subscription that the process runs.
     pub(in crate::cli) fn subscription(&self, config: &SubscriptionConfig) -> Option<Vec<Problem>> {
         let mut running = self.overview.as_ref()?.subscriptions.iter();
