@@ -8,6 +8,7 @@ import urllib.request
 from checks import HOSTILE, sound
 from chromium import PATIENCE
 from page import pages
+from project import Project
 
 from pillion import Pillion
 
@@ -122,3 +123,26 @@ async def check_a_trace_is_collapsed_searched_and_zoomed(browser, program, pictu
             await page.shows("900 ms", ".ticks span:last-child")
         await browser.open(f"{endpoint}/traces/{'01' * 16}#{'03' * 8}")
         await page.shows("card declined", ".span-details")
+
+
+async def check_a_broken_trace_is_explained_until_events_have_a_context(browser, program, pictures):
+    async with Project(program, ["orders", "payments"]) as project:
+        project.send("orders", "order", ["1"])
+        for page in pages(browser, project.url, pictures):
+            await page.open("traces")
+            await page.shows("events of orders have no trace context", "main")
+            await page.shows("enable_commenter=True", ".notice .facts")
+            await page.fits("trace-advice")
+        trace_id = "1" * 32
+        project.sql(
+            "orders",
+            "insert into pillion.outbox (aggregatetype, aggregateid, type, tracingspancontext)"
+            f" values ('order', '2', 'OrderPlaced', '00-{trace_id}-{'2' * 16}-01')",
+        )
+        await page.shows("3 spans", TRACES)
+        await page.has(0, ".notice:not([hidden]) .facts")
+        for page in pages(browser, project.url, pictures):
+            await page.open(f"traces/{trace_id}")
+            for route in ["from orders", "to orders", "to payments"]:
+                await page.shows(route, ".waterfall")
+            await page.fits("trace-routes")

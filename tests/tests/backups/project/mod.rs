@@ -2,6 +2,7 @@
 
 mod consumers;
 mod database_owner;
+mod development;
 mod folder;
 mod ownership;
 mod recovery;
