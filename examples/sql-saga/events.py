@@ -1,22 +1,36 @@
-"""Sends and receives events with psycopg. Copy this file into each service."""
+"""A worker for Python, with psycopg. Copy this file into each service, and pass your handlers to `serve`.
 
-# region: events
+For traces, start the service with `opentelemetry-instrument`.
+"""
+
+import json
 import logging
 import os
+import re
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import psycopg
 from psycopg.rows import dict_row
 from psycopg.types.json import Jsonb
 
+try:
+    from opentelemetry import context, propagate, trace
+
+    HAS_OPENTELEMETRY = True
+except ImportError:
+    HAS_OPENTELEMETRY = False
+
+SCHEMA = "pillion"  # The schema of the outbox and of the received events.
+
 Event = dict[str, Any]
 Database = psycopg.Connection[dict[str, Any]]
 Handler = Callable[[Database, Event], None]
+Handlers = Mapping[str, Handler] | Handler
 log = logging.getLogger(__name__)
 
 
@@ -28,60 +42,125 @@ def connect() -> Database:
 
 
 @contextmanager
-def transaction(db: Database, schema: str) -> Iterator[None]:
-    with db.transaction():
-        db.execute("SELECT set_config('search_path', %s, true)", [schema])
-        yield
-        db.execute("SELECT")  # This fails after an ignored SQL error, whereas COMMIT would silently roll back.
+def transaction(db: Database, span_name: str) -> Iterator[None]:
+    """A transaction for sending events outside a handler. They continue the trace of its span."""
+    with ExitStack() as stack:
+        if HAS_OPENTELEMETRY:
+            stack.enter_context(trace.get_tracer(__name__).start_as_current_span(span_name))
+        with db.transaction():
+            share_trace_context(db)
+            yield
+            raise_if_aborted(db)
 
 
-def emit(db: Database, aggregate: str, key: str, event_type: str, payload: object, trace_context: str | None) -> None:
+def emit(db: Database, aggregate: str, key: str, event_type: str, payload: object) -> None:
     """Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits."""
     db.execute(
-        """INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-           VALUES (gen_random_uuid(), %s, %s, %s, %s, %s)""",
-        [aggregate, key, event_type, Jsonb(payload), trace_context],
+        f"""INSERT INTO {SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload)
+            VALUES (gen_random_uuid(), %s, %s, %s, %s)""",
+        [aggregate, key, event_type, Jsonb(payload)],
     )
 
 
-def handle_next(db: Database, schema: str, handler: Handler, failures: list[tuple[int, str]]) -> bool:
-    """Handles one event in one transaction. Returns False if none is ready."""
-    if failures:
-        # The rollback has returned the event. This delays its key, while other keys continue.
-        with transaction(db, schema):
-            db.execute("SELECT received_events_fail(%s, %s)", failures[0])
-        failures.clear()
-    event = None
-    try:
-        with transaction(db, schema):
-            if event := db.execute("SELECT * FROM received_events_take()").fetchone():
-                handler(db, event)
-    except Exception as error:
-        if event is None:
-            raise
-        log.exception("%r failed for the key %r", event["type"], event["key"])
-        failures.append((event["seq"], repr(error).replace("\0", "")))
-    return event is not None
+def serve(service: str, handlers: Handlers) -> None:
+    """Handles events until SIGINT or SIGTERM. Several processes can do so at once.
 
-
-def serve(schema: str, handler: Handler) -> None:
-    """Handles events until SIGINT or SIGTERM. Several processes can do so at once."""
+    `handlers` has a function for each event type, or for the topic of events without a type. Other events are
+    discarded. Pass a single function to get every event.
+    """
     stopping = threading.Event()
     failures: list[tuple[int, str]] = []  # This outlasts a lost connection.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: stopping.set())
     while not stopping.is_set():
         try:
-            with connect() as db:
+            with untraced(), connect() as db:
                 # Through a pooler, the process ids differ and LISTEN does not work.
                 if db.execute("SELECT 1 WHERE pg_backend_pid() = %s", [db.info.backend_pid]).fetchone():
                     db.execute("LISTEN received_events")
-                print(f"{schema} is waiting for events", flush=True)
+                print(f"{service} is waiting for events", flush=True)
                 while not stopping.is_set():
                     # Retries send no notification. A busy worker reads notifications too, or they would pile up.
-                    timeout = 0 if handle_next(db, schema, handler, failures) else 1
+                    timeout = 0 if handle_next(db, handlers, failures) else 1
                     list(db.notifies(timeout=timeout, stop_after=1))
         except psycopg.Error as error:
             log.warning("reconnecting in a second: %s", error)
             time.sleep(1)
-    # endregion
+
+
+def handle_next(db: Database, handlers: Handlers, failures: list[tuple[int, str]]) -> bool:
+    """Handles one event in one transaction. Returns False if none is ready."""
+    if failures:
+        # The rollback has returned the event. This delays its key, while other keys continue.
+        with db.transaction():
+            db.execute(f"SELECT {SCHEMA}.received_events_fail(%s, %s)", failures[0])
+        failures.clear()
+    event = None
+    try:
+        # The span ends after the transaction, so that it records a failed commit too.
+        with ExitStack() as spans, db.transaction():
+            event = db.execute(f"SELECT * FROM {SCHEMA}.received_events_take()").fetchone()
+            if event is None:
+                return False
+            name = event["type"] or event["topic"]
+            handler = handlers.get(name) if isinstance(handlers, Mapping) else handlers
+            if handler:
+                spans.enter_context(consumer_span(name, event))
+                share_trace_context(db)
+                handler(db, event)
+                raise_if_aborted(db)
+    except Exception as error:
+        if event is None:
+            raise
+        log.exception("%r failed for the key %r", event["type"], event["key"])
+        failures.append((event["seq"], repr(error).replace("\0", "")))
+    return True
+
+
+def raise_if_aborted(db: Database) -> None:
+    """Fails after an ignored SQL error, whereas COMMIT would silently roll back."""
+    with untraced():
+        db.execute("SELECT")
+
+
+@contextmanager
+def untraced() -> Iterator[None]:
+    """Keeps the SQL instrumentation from exporting a span for each of the worker's own statements."""
+    with ExitStack() as stack:
+        if HAS_OPENTELEMETRY:
+            stack.callback(context.detach, context.attach(context.set_value("suppress_instrumentation", True)))
+        yield
+
+
+@contextmanager
+def consumer_span(name: str, event: Event) -> Iterator[None]:
+    """Continues the event's trace with its baggage. An exception marks the span as failed."""
+    with ExitStack() as stack:
+        if HAS_OPENTELEMETRY:
+            carrier = dict(re.findall("(.+?)=(.*)", event["tracingspancontext"] or ""))
+            stack.callback(context.detach, context.attach(propagate.extract(carrier, context.Context())))
+            attributes = {"messaging.destination.name": event["topic"], "messaging.message.id": event["id"] or ""}
+            tracer = trace.get_tracer(__name__)
+            span = tracer.start_as_current_span(f"process {name}", kind=trace.SpanKind.CONSUMER, attributes=attributes)
+            stack.enter_context(span)
+        yield
+
+
+def share_trace_context(db: Database) -> None:
+    """Makes the current span the parent of the events that this transaction sends or schedules."""
+    carrier: dict[str, str] = {}
+    if HAS_OPENTELEMETRY:
+        propagate.inject(carrier)
+    if "traceparent" in carrier:
+        lines = "\n".join(f"{name}={value}" for name, value in carrier.items())
+        with untraced():
+            db.execute("SELECT set_config('pillion.taken_context', %s, true)", [lines])
+
+
+if __name__ == "__main__":
+
+    def create_invoice(db: Database, event: Event) -> None:
+        # Your code goes here.
+        emit(db, "invoice", event["key"], "InvoiceCreated", json.loads(event["payload"] or "null"))
+
+    serve("invoices", {"OrderPlaced": create_invoice})

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs Python, after installing requirements.txt under the build directory if it is not there yet.
+# With OTEL_EXPORTER_OTLP_ENDPOINT, it runs under OpenTelemetry's instrumentation.
 #
 #   ./run.sh orders.py
 set -euo pipefail
@@ -11,4 +12,4 @@ if ! cmp --silent "$here/requirements.txt" "$venv/requirements.txt"; then
   "$venv/bin/pip" install --quiet --disable-pip-version-check --requirement "$here/requirements.txt" >&2
   cp "$here/requirements.txt" "$venv"
 fi
-exec "$venv/bin/python" -B "$@"
+exec ${OTEL_EXPORTER_OTLP_ENDPOINT:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$@"

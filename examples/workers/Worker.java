@@ -1,26 +1,58 @@
 // A worker for Java, with JDBC. It handles the events in JDBC_DATABASE_URL until SIGINT or SIGTERM.
+// It needs io.opentelemetry:opentelemetry-api. For traces, start it with OpenTelemetry's Java agent.
+import io.opentelemetry.api.GlobalOpenTelemetry;
+import io.opentelemetry.api.OpenTelemetry;
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.SpanContext;
+import io.opentelemetry.api.trace.SpanKind;
+import io.opentelemetry.api.trace.StatusCode;
+import io.opentelemetry.api.trace.TraceFlags;
+import io.opentelemetry.api.trace.TraceState;
+import io.opentelemetry.context.Context;
+import io.opentelemetry.context.propagation.TextMapGetter;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.Properties;
+import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
 
+@SuppressWarnings("try") // A scope is only closed, and never read.
 public class Worker {
-    record Event(long seq, String type, String key, String payload, String traceContext) {}
+    /** The schema of the outbox and of the received events. */
+    static final String SCHEMA = "pillion";
+
+    /** Events with other names are discarded. */
+    static final Map<String, Handler> HANDLERS = Map.of("OrderPlaced", Worker::createInvoice);
+
+    /** Only statements on {@code db} share the event's transaction. */
+    static void createInvoice(Connection db, Event event) throws Exception {
+        // Your code goes here.
+        execute(db, """
+            INSERT INTO %s.outbox (id, aggregatetype, aggregateid, type, payload)
+            VALUES (gen_random_uuid(), 'invoice', ?, 'InvoiceCreated', ?::jsonb)""".formatted(SCHEMA),
+            event.key(), event.payload());
+    }
+
+    /** An event's name is its type, or its topic if it has no type. */
+    record Event(long seq, String name, String id, String topic, String key, String payload, String traceContext) {}
 
     record Failure(long seq, String error) {}
 
+    interface Handler {
+        void handle(Connection db, Event event) throws Exception;
+    }
+
+    private static final OpenTelemetry TELEMETRY = GlobalOpenTelemetry.get();
+
+    /** The worker's own statements get this parent, which is not sampled, so that the agent exports no spans for them. */
+    private static final Span UNTRACED =
+        Span.wrap(SpanContext.create("1".repeat(32), "1".repeat(16), TraceFlags.getDefault(), TraceState.getDefault()));
+
     private static volatile boolean stopping;
     private static Failure failure; // This outlasts a lost connection.
-
-    /** Only statements on {@code db} share the event's transaction. Copying the trace context continues the trace. */
-    static void handle(Connection db, Event event) throws Exception {
-        // Your code goes here.
-        execute(db, """
-            INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-            VALUES (gen_random_uuid(), 'invoice', ?, 'InvoiceCreated', ?::jsonb, ?)""",
-            event.key(), event.payload(), event.traceContext());
-    }
 
     static void execute(Connection db, String sql, Object... parameters) throws SQLException {
         try (var statement = db.prepareStatement(sql)) {
@@ -31,30 +63,84 @@ public class Worker {
 
     static boolean handleNext(Connection db) throws SQLException {
         if (failure != null) {
-            execute(db, "SELECT received_events_fail(?, ?)", failure.seq(), failure.error());
+            execute(db, "SELECT " + SCHEMA + ".received_events_fail(?, ?)", failure.seq(), failure.error());
             db.commit();
             failure = null;
         }
-        execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        Event event;
-        try (var take = db.createStatement();
-             var row = take.executeQuery("SELECT seq, type, key, payload, tracingspancontext FROM received_events_take()")) {
-            if (!row.next()) {
-                db.commit();
-                return false;
-            }
-            event = new Event(row.getLong(1), row.getString(2), row.getString(3), row.getString(4), row.getString(5));
+        var event = take(db);
+        if (event == null || !HANDLERS.containsKey(event.name())) {
+            db.commit();
+            return event != null;
         }
+        var context = startConsumerSpan(event);
+        var span = Span.fromContext(context);
         try {
-            handle(db, event);
+            shareTraceContext(db, context);
+            try (var scope = context.makeCurrent()) {
+                HANDLERS.get(event.name()).handle(db, event);
+            }
             execute(db, "SELECT 1"); // This fails after an ignored SQL error, whereas COMMIT would silently roll back.
             db.commit();
         } catch (Exception error) {
             error.printStackTrace();
             failure = new Failure(event.seq(), error.toString().replace("\0", ""));
+            span.recordException(error).setStatus(StatusCode.ERROR, failure.error());
             db.rollback();
+        } finally {
+            span.end();
         }
         return true;
+    }
+
+    /** Returns null if no event is ready. */
+    static Event take(Connection db) throws SQLException {
+        execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        var sql = """
+            SELECT seq, coalesce(nullif(type, ''), topic), id, topic, key, payload, coalesce(tracingspancontext, '')
+            FROM %s.received_events_take()""".formatted(SCHEMA);
+        try (var statement = db.createStatement(); var row = statement.executeQuery(sql)) {
+            if (!row.next()) return null;
+            return new Event(row.getLong(1), row.getString(2), row.getString(3), row.getString(4), row.getString(5),
+                row.getString(6), row.getString(7));
+        }
+    }
+
+    /** Continues the event's trace with its baggage. */
+    static Context startConsumerSpan(Event event) {
+        var carrier = new HashMap<String, String>();
+        for (var line : event.traceContext().split("\n")) {
+            var entry = line.split("=", 2);
+            if (entry.length == 2) carrier.put(entry[0], entry[1]);
+        }
+        var parent = TELEMETRY.getPropagators().getTextMapPropagator().extract(Context.root(), carrier, new MapGetter());
+        return parent.with(TELEMETRY.getTracer("worker").spanBuilder("process " + event.name())
+            .setParent(parent)
+            .setSpanKind(SpanKind.CONSUMER)
+            .setAttribute("messaging.destination.name", event.topic())
+            .setAttribute("messaging.message.id", event.id())
+            .startSpan());
+    }
+
+    /** Makes the context's span the parent of the events that the transaction sends or schedules. */
+    static void shareTraceContext(Connection db, Context context) throws SQLException {
+        var lines = new StringJoiner("\n");
+        TELEMETRY.getPropagators().getTextMapPropagator().inject(context, lines, (all, name, value) -> all.add(name + "=" + value));
+        if (lines.toString().contains("traceparent=")) {
+            execute(db, "SELECT set_config('pillion.taken_context', ?, true)", lines.toString());
+        }
+    }
+
+    static class MapGetter implements TextMapGetter<Map<String, String>> {
+        @Override
+        @SuppressWarnings("deprecation") // Earlier versions of the API require this method.
+        public Iterable<String> keys(Map<String, String> carrier) {
+            return carrier.keySet();
+        }
+
+        @Override
+        public String get(Map<String, String> carrier, String name) {
+            return carrier.get(name);
+        }
     }
 
     public static void main(String[] arguments) throws InterruptedException {
@@ -65,7 +151,7 @@ public class Worker {
         }));
         var settings = new Properties();
         settings.setProperty("prepareThreshold", "0"); // PgBouncer may not keep prepared statements.
-        try {
+        try (var scope = UNTRACED.makeCurrent()) {
             while (!stopping) {
                 try (var db = DriverManager.getConnection(System.getenv("JDBC_DATABASE_URL"), settings)) {
                     db.setAutoCommit(false);

@@ -1,8 +1,10 @@
 // A worker for Go, with pgx. It handles the events in DATABASE_URL until SIGINT or SIGTERM.
+// For traces, set OTEL_EXPORTER_OTLP_ENDPOINT to a collector's HTTP port.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -12,55 +14,145 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	"go.opentelemetry.io/otel/propagation"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
 )
 
+// The schema of the outbox and of the received events.
+const schema = "pillion"
+
+// An event's Name is its type, or its topic if it has no type.
 type Event struct {
-	Seq                              int64
-	Type, Key, Payload, TraceContext *string
+	Seq                           int64
+	Name, ID, Topic, TraceContext string
+	Key, Payload                  *string
 }
 
-// Only queries on tx share the event's transaction. Copying the trace context continues the trace.
-func handle(ctx context.Context, tx pgx.Tx, event Event) error {
+// Only queries on tx share the event's transaction.
+func createInvoice(ctx context.Context, tx pgx.Tx, event Event) error {
 	// Your code goes here.
-	_, err := tx.Exec(ctx, `INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-		VALUES (gen_random_uuid(), 'invoice', $1, 'InvoiceCreated', $2::jsonb, $3)`, event.Key, event.Payload, event.TraceContext)
+	_, err := tx.Exec(ctx, "INSERT INTO "+schema+`.outbox (id, aggregatetype, aggregateid, type, payload)
+		VALUES (gen_random_uuid(), 'invoice', $1, 'InvoiceCreated', $2::jsonb)`, event.Key, event.Payload)
 	return err
 }
+
+// Events with other names are discarded.
+var handlers = map[string]func(context.Context, pgx.Tx, Event) error{"OrderPlaced": createInvoice}
 
 // A worker's failure outlasts a lost connection.
 type worker struct{ failure []any }
 
 func (w *worker) handleNext(ctx context.Context, db *pgx.Conn) error {
 	if w.failure != nil {
-		if _, err := db.Exec(ctx, "SELECT received_events_fail($1, $2)", w.failure...); err != nil {
+		if _, err := db.Exec(ctx, "SELECT "+schema+".received_events_fail($1, $2)", w.failure...); err != nil {
 			return err
 		}
 		w.failure = nil
 	}
+	tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback(ctx)
 	var event Event
-	// The commit fails if the handler has ignored an SQL error.
-	err := pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) (err error) {
-		defer func() {
-			if cause := recover(); cause != nil {
-				err = fmt.Errorf("panic: %v", cause)
-			}
-		}()
-		row := tx.QueryRow(ctx, "SELECT seq, type, key, payload, tracingspancontext FROM received_events_take()")
-		if err := row.Scan(&event.Seq, &event.Type, &event.Key, &event.Payload, &event.TraceContext); err != nil {
-			return err
-		}
-		return handle(ctx, tx, event)
-	})
-	if err != nil && event.Seq != 0 {
+	row := tx.QueryRow(ctx, `SELECT seq, coalesce(nullif(type, ''), topic), coalesce(id, ''), topic,
+		coalesce(tracingspancontext, ''), key, payload FROM `+schema+".received_events_take()")
+	if err := row.Scan(&event.Seq, &event.Name, &event.ID, &event.Topic, &event.TraceContext, &event.Key, &event.Payload); err != nil {
+		return err
+	}
+	if handlers[event.Name] == nil {
+		return tx.Commit(ctx)
+	}
+	traced, span := startConsumerSpan(event)
+	defer span.End()
+	if err := handleAndCommit(traced, tx, event); err != nil {
 		log.Printf("event %d failed: %v", event.Seq, err)
-		w.failure = []any{event.Seq, strings.ToValidUTF8(strings.ReplaceAll(err.Error(), "\x00", ""), "?")}
+		message := strings.ToValidUTF8(strings.ReplaceAll(err.Error(), "\x00", ""), "?")
+		span.RecordError(errors.New(message))
+		span.SetStatus(codes.Error, message)
+		w.failure = []any{event.Seq, message}
+	}
+	return nil
+}
+
+func handleAndCommit(ctx context.Context, tx pgx.Tx, event Event) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v", cause)
+		}
+	}()
+	if err := shareTraceContext(ctx, tx); err != nil {
+		return err
+	}
+	if err := handlers[event.Name](ctx, tx, event); err != nil {
+		return err
+	}
+	// The commit fails if the handler has ignored an SQL error.
+	return tx.Commit(untraced(ctx))
+}
+
+var propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
+
+// untraced gives the worker's own statements a parent that is not sampled, so that SQL instrumentation exports no spans for them.
+func untraced(ctx context.Context) context.Context {
+	parent := trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}
+	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(parent))
+}
+
+// startConsumerSpan continues the event's trace with its baggage.
+func startConsumerSpan(event Event) (context.Context, trace.Span) {
+	carrier := propagation.MapCarrier{}
+	for _, line := range strings.Split(event.TraceContext, "\n") {
+		name, value, _ := strings.Cut(line, "=")
+		carrier[name] = value
+	}
+	parent := propagator.Extract(context.Background(), carrier)
+	return otel.Tracer("worker").Start(parent, "process "+event.Name, trace.WithSpanKind(trace.SpanKindConsumer),
+		trace.WithAttributes(attribute.String("messaging.destination.name", event.Topic), attribute.String("messaging.message.id", event.ID)))
+}
+
+// shareTraceContext makes the current span the parent of the events that the transaction sends or schedules.
+func shareTraceContext(ctx context.Context, tx pgx.Tx) error {
+	carrier := propagation.MapCarrier{}
+	propagator.Inject(ctx, carrier)
+	if carrier["traceparent"] == "" {
 		return nil
 	}
+	var lines []string
+	for _, name := range []string{"traceparent", "tracestate", "baggage"} {
+		if carrier[name] != "" {
+			lines = append(lines, name+"="+carrier[name])
+		}
+	}
+	_, err := tx.Exec(untraced(ctx), "SELECT set_config('pillion.taken_context', $1, true)", strings.Join(lines, "\n"))
 	return err
 }
 
+// startTracing returns a function that exports the remaining spans. Remove it if your service sets up OpenTelemetry itself.
+func startTracing() func() {
+	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
+		return func() {}
+	}
+	exporter, err := otlptracehttp.New(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
+	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
+	otel.SetTracerProvider(provider)
+	return func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		provider.Shutdown(ctx)
+	}
+}
+
 func (w *worker) serve(running context.Context, config *pgx.ConnConfig) error {
-	ctx := context.WithoutCancel(running)
+	ctx := untraced(context.WithoutCancel(running))
 	db, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return err
@@ -85,6 +177,8 @@ func main() {
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec // PgBouncer may not keep prepared statements.
 	running, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	stopTracing := startTracing()
+	defer stopTracing()
 	var w worker
 	for running.Err() == nil {
 		if err := w.serve(running, config); err != nil {

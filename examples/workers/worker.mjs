@@ -1,59 +1,149 @@
-// A worker for Node.js, with node-postgres. It handles the events in DATABASE_URL until SIGINT or SIGTERM.
+// A worker for Node.js, with node-postgres. Copy this file into each service, and pass your handlers to `serve`.
+// For traces, start the service with `node --require @opentelemetry/auto-instrumentations-node/register`.
+import { existsSync, realpathSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import pg from "pg";
 
-/** @typedef {{ seq: string } & Record<"type" | "key" | "payload" | "tracingspancontext", string | null>} Event */
+const SCHEMA = "pillion"; // The schema of the outbox and of the received events.
+
+/** @typedef {{ seq: string, topic: string } & Record<"id" | "type" | "key" | "payload" | "tracingspancontext", string | null>} Event */
+/** @typedef {(db: pg.Client, event: Event) => Promise<unknown>} Handler Only queries on `db` share the event's transaction. */
+
+const otel = await import("@opentelemetry/api").catch(() => undefined);
 
 /**
- * Only queries on `db` share the event's transaction. Copying tracingspancontext continues the trace.
- * @param {pg.Client} db
- * @param {Event} event
+ * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits.
+ * @param {pg.ClientBase} db
+ * @param {string} aggregate
+ * @param {string | null} key
+ * @param {string} type
+ * @param {unknown} payload
  */
-async function handle(db, event) {
-  // Your code goes here.
+export async function emit(db, aggregate, key, type, payload) {
   await db.query(
-    `INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-     VALUES (gen_random_uuid(), 'invoice', $1, 'InvoiceCreated', $2::jsonb, $3)`,
-    [event.key, event.payload, event.tracingspancontext],
+    `INSERT INTO ${SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), $1, $2, $3, $4)`,
+    [aggregate, key, type, JSON.stringify(payload)],
   );
 }
 
-/** @type {string[] | undefined} This outlasts a lost connection. */
-let failure;
+/**
+ * Handles the events in DATABASE_URL until SIGINT or SIGTERM. Several processes can do so at once.
+ * @param {Record<string, Handler>} handlers A function for each event type, or for the topic of events without a type.
+ *   Other events are discarded.
+ */
+export async function serve(handlers) {
+  let stopping = false;
+  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => (stopping = true));
+  /** @type {string[][]} This outlasts a lost connection. */
+  const failures = [];
+  await untraced(async () => {
+    while (!stopping) {
+      const db = new pg.Client({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 10_000, keepAlive: true });
+      db.on("error", () => {}); // The next query reports it.
+      try {
+        await db.connect();
+        while (!stopping) if (!(await handleNext(db, handlers, failures))) await sleep(200);
+      } catch (error) {
+        console.error(`reconnecting in a second: ${error}`);
+        await sleep(1000);
+      } finally {
+        await db.end();
+      }
+    }
+  });
+}
 
 /**
  * @param {pg.Client} db
+ * @param {Record<string, Handler>} handlers
+ * @param {string[][]} failures
  * @returns {Promise<boolean>} Whether an event was ready.
  */
-async function handleNext(db) {
-  if (failure) await db.query("SELECT received_events_fail($1, $2)", failure);
-  failure = undefined;
+async function handleNext(db, handlers, failures) {
+  if (failures.length > 0) {
+    await db.query(`SELECT ${SCHEMA}.received_events_fail($1, $2)`, failures[0]);
+    failures.pop();
+  }
   await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
-  const [event] = (await db.query("SELECT * FROM received_events_take()")).rows;
+  const [event] = (await db.query(`SELECT * FROM ${SCHEMA}.received_events_take()`)).rows;
+  const name = event?.type || event?.topic;
+  if (!event || !Object.hasOwn(handlers, name)) {
+    await db.query("COMMIT");
+    return Boolean(event);
+  }
   try {
-    if (event) await handle(db, event);
-    if ((await db.query("COMMIT")).command !== "COMMIT") throw new Error("the handler ignored an SQL error");
+    await inConsumerSpan(name, event, async () => {
+      await shareTraceContext(db);
+      await handlers[name](db, event);
+      const { command } = await untraced(() => db.query("COMMIT"));
+      if (command !== "COMMIT") throw new Error("the handler ignored an SQL error");
+    });
   } catch (error) {
-    if (!event) throw error;
     console.error(`event ${event.seq} failed:`, error);
-    failure = [event.seq, String(error).replaceAll("\0", "")];
+    failures.push([event.seq, String(error).replaceAll("\0", "")]);
     await db.query("ROLLBACK");
   }
-  return Boolean(event);
+  return true;
 }
 
-let stopping = false;
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => (stopping = true));
-while (!stopping) {
-  const db = new pg.Client({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 10_000, keepAlive: true });
-  db.on("error", () => {}); // The next query reports it.
+/**
+ * Keeps the instrumentation from exporting a span for each of the worker's own statements.
+ * @template T
+ * @param {() => T} work
+ * @returns {T}
+ */
+function untraced(work) {
+  if (!otel) return work();
+  // This is the key of `suppressTracing` in @opentelemetry/core, so the worker needs only the API.
+  const suppression = otel.createContextKey("OpenTelemetry SDK Context Key SUPPRESS_TRACING");
+  return otel.context.with(otel.context.active().setValue(suppression, true), work);
+}
+
+/**
+ * Continues the event's trace with its baggage. An exception marks the span as failed.
+ * @param {string} name
+ * @param {Event} event
+ * @param {() => Promise<void>} work
+ */
+async function inConsumerSpan(name, event, work) {
+  if (!otel) return work();
+  const lines = (event.tracingspancontext ?? "").matchAll(/(.+?)=(.*)/g);
+  const carrier = Object.fromEntries(Array.from(lines, (line) => line.slice(1)));
+  const parent = otel.propagation.extract(otel.ROOT_CONTEXT, carrier);
+  const attributes = { "messaging.destination.name": event.topic, "messaging.message.id": event.id ?? undefined };
+  const span = otel.trace.getTracer("worker").startSpan(`process ${name}`, { kind: otel.SpanKind.CONSUMER, attributes }, parent);
   try {
-    await db.connect();
-    while (!stopping) if (!(await handleNext(db))) await sleep(200);
+    await otel.context.with(otel.trace.setSpan(parent, span), work);
   } catch (error) {
-    console.error(`reconnecting in a second: ${error}`);
-    await sleep(1000);
+    span.recordException(error instanceof Error ? error : String(error));
+    span.setStatus({ code: otel.SpanStatusCode.ERROR, message: String(error) });
+    throw error;
   } finally {
-    await db.end();
+    span.end();
   }
+}
+
+/**
+ * Makes the current span the parent of the events that this transaction sends or schedules.
+ * Outside a handler, call it after BEGIN.
+ * @param {pg.ClientBase} db
+ */
+export async function shareTraceContext(db) {
+  /** @type {Record<string, string>} */
+  const carrier = {};
+  otel?.propagation.inject(otel.context.active(), carrier);
+  if (!carrier.traceparent) return;
+  const lines = Object.entries(carrier).map(([name, value]) => `${name}=${value}`);
+  await untraced(() => db.query("SELECT set_config('pillion.taken_context', $1, true)", [lines.join("\n")]));
+}
+
+const program = process.argv[1];
+if (existsSync(program) && realpathSync(program) === fileURLToPath(import.meta.url)) {
+  await serve({
+    async OrderPlaced(db, event) {
+      // Your code goes here.
+      await emit(db, "invoice", event.key, "InvoiceCreated", JSON.parse(event.payload ?? "null"));
+    },
+  });
 }

@@ -1,8 +1,10 @@
 //! The example workers, through PgBouncer. Each gets a handler that ignores an SQL error, and one whose error has a NUL.
+//!
+//! They run in another schema and without OpenTelemetry here. tests/tracing/workers.py checks their spans.
 
 use anyhow::{Context, Result};
 use pillion_client::{Compression, ProducerRecord};
-use pillion_test_kit::{Program, succeed, tool};
+use pillion_test_kit::{Pillion, Program, succeed, tool};
 use pillion_test_postgres::PgBouncer;
 use rustix::process::Signal;
 
@@ -37,9 +39,9 @@ def is_faulty(execute, event):
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "downloads psycopg: make test-all"]
 async fn the_python_worker() -> Result<()> {
-    let main = "serve('public', lambda db, e: is_faulty(db.execute, e)
-        or emit(db, 'invoice', e['key'], 'InvoiceCreated', int(e['payload']), e['tracingspancontext']))";
-    check("worker.py", [include_str!("../../../examples/sql-saga/events.py"), PYTHON_FAULTS, main].concat()).await
+    let source = include_str!("../../../examples/sql-saga/events.py");
+    let faulty = source.replace("# Your code goes here.", "if is_faulty(db.execute, event): return");
+    check("worker.py", [PYTHON_FAULTS, &faulty].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,11 +84,14 @@ async fn the_java_worker() -> Result<()> {
 
 async fn check(name: &str, source: String) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    std::fs::write(folder.path().join(name), source)?;
+    std::fs::write(folder.path().join(name), source.replacen(r#"= "pillion""#, r#"= "public""#, 1))?;
     let build = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/subscriptions/build_worker.sh");
     let words = succeed(tool(build).arg(folder.path().join(name))).await?;
     let mut scene = Scene::start().await?;
-    let headers = vec![header("traceparent", format!("00-{TRACE}-00f067aa0ba902b7-01").as_bytes())];
+    let headers = vec![
+        header("traceparent", format!("00-{TRACE}-00f067aa0ba902b7-01").as_bytes()),
+        header("type", b"OrderPlaced"),
+    ];
     let payloads = "10 11 20 30 40 50 51 60 61 70 71";
     let records = payloads.split(' ').map(|word| ProducerRecord { headers: headers.clone(), ..record(word) });
     scene.send(records.collect(), Compression::None).await?;
@@ -95,6 +100,7 @@ async fn check(name: &str, source: String) -> Result<()> {
     scene.until_received(payloads).await?;
     running.terminate().await?;
     scene.database.batch_execute(TABLES).await?;
+    scene.database.batch_execute(&Pillion::new("outbox init --trace-context").succeed().await?).await?;
     let pooler = PgBouncer::start(&scene.postgres).await?;
     let start = || {
         let mut command = tool("env");

@@ -1,0 +1,158 @@
+"""Runs each of the manual's workers, unedited and under OpenTelemetry's instrumentation, on a generated project.
+
+Usage: workers.py PILLION [python|django|node|go|java]
+"""
+
+import json
+import os
+import re
+import shutil
+import sys
+import time
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
+
+ROOT = Path(__file__).resolve().parents[2]
+sys.path.insert(0, str(ROOT / "tests/peers"))
+from harness import Failed, Program, postgres_binaries, run, scratch_folder, wait_for
+
+WORKERS = {
+    "python": "sql-saga/events.py",
+    "django": "workers/handle_events.py",
+    "node": "workers/worker.mjs",
+    "go": "workers/worker.go",
+    "java": "workers/Worker.java",
+}
+MANAGE = """
+import dj_database_url, django, django.conf, django.core.management, handle_events
+django.conf.settings.configure(DATABASES={"default": dj_database_url.config()})
+django.setup()
+django.core.management.call_command(handle_events.Command())
+"""
+FAULTS = """
+CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'the invoice is refused'; END $$;
+CREATE TRIGGER early BEFORE INSERT ON pillion.outbox FOR EACH ROW
+  WHEN (NEW.aggregatetype = 'invoice' AND NEW.aggregateid = 'handler fails') EXECUTE FUNCTION refuse();
+CREATE CONSTRAINT TRIGGER late AFTER INSERT ON pillion.outbox INITIALLY DEFERRED FOR EACH ROW
+  WHEN (NEW.aggregatetype = 'invoice' AND NEW.aggregateid = 'commit fails') EXECUTE FUNCTION refuse();
+"""
+IDLE_SECONDS = 5
+WITH_VARIABLES = ["sh", "-c", '. ./.pillion-dev/env && exec "$@"', "sh"]
+
+
+def expect(description, found, expected):
+    if found != expected:
+        raise Failed(f"{description}: expected {expected!r}, found {found!r}")
+
+
+def sql(statement):
+    script = 'exec "$0" -XAtq -v ON_ERROR_STOP=1 "$DATABASE_URL"'
+    return run([*WITH_VARIABLES, "sh", "-c", script, f"{postgres_binaries()}/psql"], text=statement).strip()
+
+
+def send(key, flags="01"):
+    """Sends an event in a new trace, and returns the trace's id. Without flags, the event has no context."""
+    trace = os.urandom(16).hex()
+    context = f"'traceparent=00-{trace}-00f067aa0ba902b7-{flags}\ntracestate=a=b\nbaggage=tenant=blue'"
+    sql(f"""INSERT INTO pillion.outbox (aggregatetype, aggregateid, type, payload, tracingspancontext)
+            VALUES ('order', '{key}', 'OrderPlaced', '{{}}', {context if flags else "NULL"})""")
+    return trace
+
+
+def reply_context(key):
+    query = f"SELECT tracingspancontext FROM pillion.outbox WHERE type = 'InvoiceCreated' AND aggregateid = '{key}'"
+    return dict(line.split("=", 1) for line in wait_for(f"the reply to {key!r}", lambda: sql(query)).splitlines())
+
+
+def get(url):
+    try:
+        with urlopen(url, timeout=30) as response:
+            return json.load(response)
+    except HTTPError as error:
+        expect(url, error.code, 404)
+        return {}
+
+
+def span_named(console, trace, name):
+    def find():
+        return [span for span in get(f"{console}/api/trace?id={trace}").get("all", []) if span["name"] == name]
+
+    return wait_for(f"the span {name!r}", find)[0]
+
+
+def check_spans(console):
+    """Returns the traces in which the worker must have spans."""
+    trace = send("succeeds")
+    span = span_named(console, trace, "process OrderPlaced")
+    delivery = span_named(console, trace, "deliver outbox.event.order")
+    expect("the span", [span["kind"], span["parentSpanId"], span["isError"]], ["consumer", delivery["spanId"], False])
+    expected = {"traceparent": f"00-{trace}-{span['spanId']}-01", "tracestate": "a=b", "baggage": "tenant=blue"}
+    expect("the reply's context", reply_context("succeeds"), expected)
+    traces = {trace}
+
+    for key in ["handler fails", "commit fails"]:
+        trace = send(key)
+        span = span_named(console, trace, "process OrderPlaced")
+        is_recorded = "the invoice is refused" in json.dumps(span["events"])
+        expect(f"the status and the exception when the {key}", [span["isError"], is_recorded], [True, True])
+        traces.add(trace)
+    sql("DROP FUNCTION refuse CASCADE")
+
+    trace = send("unsampled", flags="00")
+    expect("an unsampled reply", reply_context("unsampled")["traceparent"].split("-")[1::2], [trace, "00"])
+    send("without a context", flags=None)
+    trace = reply_context("without a context")["traceparent"].split("-")[1]
+    expect("the parent of a new trace", span_named(console, trace, "process OrderPlaced")["parentSpanId"], "")
+    return traces | {trace}
+
+
+def check_silence(console, expected_traces):
+    def exported():
+        traces = [trace["traceId"] for trace in get(f"{console}/api/traces?service=worker")["traces"]]
+        spans = {trace: get(f"{console}/api/trace?id={trace}")["all"] for trace in traces}
+        return {trace: [span["name"] for span in spans[trace] if span["service"] == "worker"] for trace in traces}
+
+    for trace in expected_traces:
+        span_named(console, trace, "deliver outbox.event.invoice")
+    # Spans are exported in order, so the earlier ones have arrived when this one has.
+    last = send("last")
+    span_named(console, last, "process OrderPlaced")
+    before = exported()
+    time.sleep(IDLE_SECONDS)
+    expect("the spans after an idle time", exported(), before)
+    expect("the worker's traces", set(before), expected_traces | {last})
+    expect(
+        "spans besides the handler's", [name for name in before[last] if "INSERT" not in name], ["process OrderPlaced"]
+    )
+    wait_for("the worker to discard its own events", lambda: not sql("TABLE pillion.received_events"))
+    expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
+
+
+def check(pillion, name, folder):
+    os.chdir(folder)
+    source = shutil.copy(ROOT / "examples" / WORKERS[name], folder)
+    if name == "django":
+        source = folder / "manage.py"
+        source.write_text(MANAGE)
+    command = run([ROOT / "tests/tests/subscriptions/build_worker.sh", source, "traced"], seconds=1200).splitlines()
+    run([pillion, "init"])
+    dev = [pillion, "dev", "--listen=127.0.0.1:0", "--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]
+    with Program("pillion", dev, folder / "pillion.log") as running:
+        wait_for("pillion dev", lambda: running.check() or "Press Ctrl-C" in running.log.read_text())
+        console = re.search(r"^Console +(\S+)", running.log.read_text(), re.MULTILINE)[1]
+        sql(FAULTS)
+        variables = {"OTEL_SERVICE_NAME": "worker", "OTEL_BSP_SCHEDULE_DELAY": "100"}
+        with Program(name, WITH_VARIABLES + command, folder / "worker.log", variables):
+            check_silence(console, check_spans(console))
+    os.chdir(ROOT)
+    print(f"{name}: handles events in their traces, records failures, and exports nothing else", flush=True)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(WORKERS):
+        sys.exit(__doc__)
+    program = Path(sys.argv[1]).resolve()
+    for worker in sys.argv[2:] or WORKERS:
+        with scratch_folder() as scratch:
+            check(program, worker, scratch)
