@@ -1,8 +1,6 @@
 package shop.spring;
 
 import io.opentelemetry.api.GlobalOpenTelemetry;
-import io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator;
-import io.opentelemetry.context.propagation.ContextPropagators;
 import io.opentelemetry.sdk.OpenTelemetrySdk;
 import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import java.net.URI;
@@ -27,7 +25,6 @@ public class Application {
     public static void main(String[] arguments) throws Exception {
         OpenTelemetrySdk.builder()
                 .setTracerProvider(SdkTracerProvider.builder().build())
-                .setPropagators(ContextPropagators.create(W3CTraceContextPropagator.getInstance()))
                 .buildAndRegisterGlobal();
         var url = URI.create(arguments[1]);
         var user = url.getUserInfo().split(":", 2);
