@@ -263,18 +263,20 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, which fetches their drivers; ONLY=go
+test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, and check their spans; fetches their libraries; ONLY=go
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test subscriptions -- --ignored workers::the_$(ONLY)
+	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)
 
 test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	tests/migration-tools/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(ONLY)
 
-trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jaeger, both built with Go
+trace-tests: ## Read the traces of the demo and of examples/polyglot-saga back from Jaeger; needs Go, Maven and Node.js
 	$(CARGO) build --package pillion --package pillion-saga --bins
 	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
 	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
+	$(call with,jaeger) python3 -B tests/tracing/polyglot_saga.py $(BUILD)/debug/pillion
 
 browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
 	$(CARGO) build --package pillion --package pillion-saga --bins

@@ -20,6 +20,8 @@ jobs:
           - test-all PART=2/3
           - test-all PART=3/3
           - browser-tests
+          - test-workers
+          - trace-tests
           - test-s3
           - test-postgres VERSIONS="13 14"
           - test-postgres VERSIONS=17

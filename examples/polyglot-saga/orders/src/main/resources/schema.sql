@@ -1,0 +1,1 @@
+CREATE TABLE IF NOT EXISTS purchase (id text PRIMARY KEY, customer text NOT NULL, status text NOT NULL);

@@ -1,0 +1,1 @@
+../../sql-saga/events.py
