@@ -11,6 +11,7 @@ mod repair;
 mod subscription;
 mod variables;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -166,21 +167,19 @@ impl Arguments {
                 repairs.push(plan.prepare(&name).await?);
             }
             let banner = banner::Banner::new(&plan, address.as_ref());
-            let mut exports = variables::of_databases(&plan.server, &plan.isolation.variables);
-            exports.extend(variables::of_jdbc(&plan.server, &plan.isolation.variables));
-            exports.extend(match &traces {
-                Some(traces) => variables::of_receiver(&traces.endpoint()),
-                None => variables::of_collector(config::variable),
-            });
+            let exports = self.exports(&plan, view);
+            let write_variables = |broker: Option<SocketAddr>| {
+                let lines = Vec::from_iter(exports.iter().cloned().chain(broker.map(variables::of_broker)));
+                address.iter().try_for_each(|address| address.write_variables(&lines.join("\n")))
+            };
+            // A script may read the file as soon as a port is open, so it is also written before the start.
+            write_variables(plan.configuration.broker.as_ref().and_then(variables::fixed_address))?;
             let mut sidecar = Sidecar::start_except(plan.configuration, &plan.held).await?;
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
             let serving = async {
-                if let Some(address) = &address {
-                    exports.extend(sidecar.broker_address().map(variables::of_broker));
-                    address.write_variables(&exports.join("\n"))?;
-                }
+                write_variables(sidecar.broker_address())?;
                 until(|| sidecar.is_on_hold || repairs.iter().all(|it| it.has_started(&mut sidecar.parts))).await;
                 sidecar.announce()?;
                 banner.print(&sidecar, repairs.iter().find_map(Repair::first_connector), traces.as_ref())?;
@@ -198,6 +197,17 @@ impl Arguments {
         };
         let outcome = served.await;
         outcome.and(postgres.stop().await)
+    }
+
+    /// The lines of `.pillion-dev/env`, except for the broker's address.
+    fn exports(&self, plan: &Plan, view: Option<&TraceView>) -> Vec<String> {
+        let mut exports = variables::of_databases(&plan.server, &plan.isolation.variables);
+        exports.extend(variables::of_jdbc(&plan.server, &plan.isolation.variables));
+        exports.extend(match view {
+            Some(view) => variables::of_receiver(&view.store().endpoint(), self.otlp_port),
+            None => variables::of_collector(config::variable),
+        });
+        exports
     }
 
     /// `server` is the embedded server's URL without a database.

@@ -28,13 +28,24 @@ pub(super) fn of_jdbc(server: &str, names: &BTreeMap<String, String>) -> Vec<Str
     names.iter().filter_map(line).collect()
 }
 
+/// The broker's address, if it is known before the start.
+pub(super) fn fixed_address(broker: &pillion_broker::BrokerConfig) -> Option<SocketAddr> {
+    let address: SocketAddr = broker.listeners.first()?.bind.parse().ok()?;
+    (address.port() != 0).then_some(address)
+}
+
 pub(super) fn of_broker(address: SocketAddr) -> String {
     export("KAFKA_BOOTSTRAP_SERVERS", &address.to_string())
 }
 
 /// The lines for this process's receiver. It accepts and discards metrics and logs, so their exporters can stay on.
-pub(super) fn of_receiver(endpoint: &str) -> Vec<String> {
-    vec![export(ENDPOINT, endpoint), export(PROTOCOL, HTTP), export(DEV_ENDPOINT, endpoint)]
+pub(super) fn of_receiver(endpoint: &str, chosen_port: Option<u16>) -> Vec<String> {
+    let mut lines = vec![export(ENDPOINT, endpoint), export(PROTOCOL, HTTP)];
+    // A port that the user chose, such as 4318, may later belong to a real collector, which no command may ignore.
+    if chosen_port.is_none_or(|port| port == 0) {
+        lines.push(export(DEV_ENDPOINT, endpoint));
+    }
+    lines
 }
 
 /// The lines for the collector that the user's variables name.
@@ -88,6 +99,13 @@ mod tests {
             of_jdbc("postgresql://u:p@127.0.0.1:1/", &names.into()),
             [format!("export A_JDBC_DATABASE_URL={url}"), format!("export JDBC_DATABASE_URL={url}")]
         );
+    }
+
+    #[test]
+    fn only_a_port_that_pillion_chose_is_marked_as_its_own() {
+        let url = "http://127.0.0.1:4318";
+        assert!(of_receiver(url, None).contains(&export(DEV_ENDPOINT, url)));
+        assert!(!of_receiver(url, Some(4318)).contains(&export(DEV_ENDPOINT, url)));
     }
 
     #[test]

@@ -134,3 +134,16 @@ async fn a_relay_names_its_service_and_a_delivery_its_subscription() -> Result<(
     dev.terminate().await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn the_variables_are_written_before_a_port_opens() -> Result<()> {
+    let folder = Folder::new().await?;
+    let taken = TcpListener::bind("127.0.0.1:0")?;
+    let (code, _, _) = folder.dev().set([format!("ui.listen={}", taken.local_addr()?)]).output().await?;
+    assert_ne!(code, 0);
+    let variables = folder.variables()?;
+    for name in ["ORDERS_DATABASE_URL", "KAFKA_BOOTSTRAP_SERVERS", ENDPOINT] {
+        assert!(variables.contains_key(name), "{name} is missing");
+    }
+    Ok(())
+}
