@@ -52,8 +52,9 @@ watch() {
   done
 }
 
-# Stops the processes in the reverse order of their start.
 stop() {
+  trap '' INT TERM
+  echo "Stopping the services."
   for pid in "${pids[@]}"; do
     kill "$pid" 2>/dev/null || true
     wait "$pid" || true
@@ -64,10 +65,14 @@ for program in "${PILLION:-pillion}" java mvn node npm python3; do
   command -v "$program" >/dev/null || fail "$program was not found. The README lists what this example needs."
 done
 [[ $tracing == agent || $tracing == starter ]] || fail "TRACING must be agent or starter."
+if [[ -f $built/pid ]] && ps -o args= -p "$(<"$built/pid")" | grep -q run.sh; then
+  fail "The example is running already, as process $(<"$built/pid")."
+fi
 ! is_listening || fail "Port $port is in use. Set ORDERS_PORT to a free one."
 pillion=$(realpath "$(command -v "${PILLION:-pillion}")")
 mkdir -p "$built"
 cd "$built"
+echo $$ >pid
 echo "Building the services in $PWD, which also gets their logs."
 build
 

@@ -3,6 +3,7 @@
 For traces, start the service with `opentelemetry-instrument`.
 """
 
+import inspect
 import json
 import logging
 import os
@@ -29,7 +30,7 @@ SCHEMA = "pillion"  # The schema of the outbox and of the received events.
 
 Event = dict[str, Any]
 Database = psycopg.Connection[dict[str, Any]]
-Handler = Callable[[Database, Event], None]
+Handler = Callable[[Database, Event], object]
 Handlers = Mapping[str, Handler] | Handler
 log = logging.getLogger(__name__)
 
@@ -56,17 +57,18 @@ def transaction(db: Database, span_name: str) -> Iterator[None]:
 def emit(db: Database, aggregate: str, key: str, event_type: str, payload: object) -> None:
     """Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits."""
     db.execute(
-        f"""INSERT INTO {SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload)
-            VALUES (gen_random_uuid(), %s, %s, %s, %s)""",
-        [aggregate, key, event_type, Jsonb(payload)],
+        f"""INSERT INTO {SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+            VALUES (gen_random_uuid(), %s, %s, %s, %s,
+                    coalesce(%s, nullif(current_setting('pillion.taken_context', true), '')))""",
+        [aggregate, key, event_type, Jsonb(payload), trace_context()],
     )
 
 
 def serve(service: str, handlers: Handlers) -> None:
     """Handles events until SIGINT or SIGTERM. Several processes can do so at once.
 
-    `handlers` has a function for each event type, or for the topic of events without a type. Other events are
-    discarded. Pass a single function to get every event.
+    `handlers` has a function for each event type, or for the topic of events without a type. Events of other types
+    are discarded. Pass a single function to get every event.
     """
     stopping = threading.Event()
     failures: list[tuple[int, str]] = []  # This outlasts a lost connection.
@@ -107,8 +109,11 @@ def handle_next(db: Database, handlers: Handlers, failures: list[tuple[int, str]
             if handler:
                 spans.enter_context(consumer_span(name, event))
                 share_trace_context(db)
-                handler(db, event)
+                if inspect.isawaitable(handler(db, event)):
+                    raise TypeError("a handler cannot be async")
                 raise_if_aborted(db)
+            elif not event["type"]:
+                raise LookupError("the event has no type, and its topic has no handler")
     except Exception as error:
         if event is None:
             raise
@@ -146,13 +151,16 @@ def consumer_span(name: str, event: Event) -> Iterator[None]:
         yield
 
 
-def share_trace_context(db: Database) -> None:
-    """Makes the current span the parent of the events that this transaction sends or schedules."""
+def trace_context() -> str | None:
     carrier: dict[str, str] = {}
     if HAS_OPENTELEMETRY:
         propagate.inject(carrier)
-    if "traceparent" in carrier:
-        lines = "\n".join(f"{name}={value}" for name, value in carrier.items())
+    return "\n".join(f"{name}={value}" for name, value in carrier.items()) if "traceparent" in carrier else None
+
+
+def share_trace_context(db: Database) -> None:
+    """Makes the current span the parent of the events that this transaction sends or schedules without `emit`."""
+    if lines := trace_context():
         with untraced():
             db.execute("SELECT set_config('pillion.taken_context', %s, true)", [lines])
 

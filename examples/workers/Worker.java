@@ -24,20 +24,24 @@ public class Worker {
     /** The schema of the outbox and of the received events. */
     static final String SCHEMA = "pillion";
 
-    /** Events with other names are discarded. */
+    /** A handler for each event type, or for the topic of events without a type. Events of other types are discarded. */
     static final Map<String, Handler> HANDLERS = Map.of("OrderPlaced", Worker::createInvoice);
 
     /** Only statements on {@code db} share the event's transaction. */
     static void createInvoice(Connection db, Event event) throws Exception {
         // Your code goes here.
         execute(db, """
-            INSERT INTO %s.outbox (id, aggregatetype, aggregateid, type, payload)
-            VALUES (gen_random_uuid(), 'invoice', ?, 'InvoiceCreated', ?::jsonb)""".formatted(SCHEMA),
+            INSERT INTO %s.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+            VALUES (gen_random_uuid(), 'invoice', ?, 'InvoiceCreated', ?::jsonb,
+                    nullif(current_setting('pillion.taken_context', true), ''))""".formatted(SCHEMA),
             event.key(), event.payload());
     }
 
-    /** An event's name is its type, or its topic if it has no type. */
-    record Event(long seq, String name, String id, String topic, String key, String payload, String traceContext) {}
+    record Event(long seq, String type, String id, String topic, String key, String payload, String traceContext) {
+        String name() {
+            return type != null ? type : topic;
+        }
+    }
 
     record Failure(long seq, String error) {}
 
@@ -68,16 +72,18 @@ public class Worker {
             failure = null;
         }
         var event = take(db);
-        if (event == null || !HANDLERS.containsKey(event.name())) {
+        if (event == null || (event.type() != null && !HANDLERS.containsKey(event.type()))) {
             db.commit();
             return event != null;
         }
         var context = startConsumerSpan(event);
         var span = Span.fromContext(context);
         try {
+            var handler = HANDLERS.get(event.name());
+            if (handler == null) throw new IllegalStateException("the event has no type, and its topic has no handler");
             shareTraceContext(db, context);
             try (var scope = context.makeCurrent()) {
-                HANDLERS.get(event.name()).handle(db, event);
+                handler.handle(db, event);
             }
             execute(db, "SELECT 1"); // This fails after an ignored SQL error, whereas COMMIT would silently roll back.
             db.commit();
@@ -96,7 +102,7 @@ public class Worker {
     static Event take(Connection db) throws SQLException {
         execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         var sql = """
-            SELECT seq, coalesce(nullif(type, ''), topic), id, topic, key, payload, coalesce(tracingspancontext, '')
+            SELECT seq, nullif(type, ''), id, topic, key, payload, coalesce(tracingspancontext, '')
             FROM %s.received_events_take()""".formatted(SCHEMA);
         try (var statement = db.createStatement(); var row = statement.executeQuery(sql)) {
             if (!row.next()) return null;

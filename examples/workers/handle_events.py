@@ -3,6 +3,7 @@
 For traces, start it with `opentelemetry-instrument`.
 """
 
+import inspect
 import logging
 import re
 import signal
@@ -32,15 +33,16 @@ def create_invoice(event: Event) -> None:
     """Models of the default database share the event's transaction."""
     # Your code goes here.
     query(
-        f"""INSERT INTO {SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload)
-            VALUES (gen_random_uuid(), 'invoice', %s, 'InvoiceCreated', %s::jsonb)""",
+        f"""INSERT INTO {SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+            VALUES (gen_random_uuid(), 'invoice', %s, 'InvoiceCreated', %s::jsonb,
+                    nullif(current_setting('pillion.taken_context', true), ''))""",
         event["key"],
         event["payload"],
     )
 
 
-# A function for each event type, or for the topic of events without a type. Other events are discarded.
-HANDLERS: dict[str, Callable[[Event], None]] = {"OrderPlaced": create_invoice}
+# A function for each event type, or for the topic of events without a type. Events of other types are discarded.
+HANDLERS: dict[str, Callable[[Event], object]] = {"OrderPlaced": create_invoice}
 
 
 def query(sql: str, *parameters: Any) -> dict[str, Any] | None:
@@ -84,10 +86,13 @@ class Command(BaseCommand):
                 if handler := HANDLERS.get(name):
                     spans.enter_context(consumer_span(name, event))
                     share_trace_context()
-                    handler(event)
+                    if inspect.isawaitable(handler(event)):
+                        raise TypeError("a handler cannot be async")
                     # This fails after an ignored SQL error, whereas COMMIT would silently roll back.
                     with untraced():
                         query("SELECT 1")
+                elif not event["type"]:
+                    raise LookupError("the event has no type, and its topic has no handler")
         except Exception as error:
             if event is None:
                 raise

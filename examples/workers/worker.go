@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,22 +27,22 @@ import (
 // The schema of the outbox and of the received events.
 const schema = "pillion"
 
-// An event's Name is its type, or its topic if it has no type.
 type Event struct {
 	Seq                           int64
-	Name, ID, Topic, TraceContext string
+	Type, ID, Topic, TraceContext string
 	Key, Payload                  *string
 }
 
 // Only queries on tx share the event's transaction.
 func createInvoice(ctx context.Context, tx pgx.Tx, event Event) error {
 	// Your code goes here.
-	_, err := tx.Exec(ctx, "INSERT INTO "+schema+`.outbox (id, aggregatetype, aggregateid, type, payload)
-		VALUES (gen_random_uuid(), 'invoice', $1, 'InvoiceCreated', $2::jsonb)`, event.Key, event.Payload)
+	_, err := tx.Exec(ctx, "INSERT INTO "+schema+`.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+		VALUES (gen_random_uuid(), 'invoice', $1, 'InvoiceCreated', $2::jsonb,
+			nullif(current_setting('pillion.taken_context', true), ''))`, event.Key, event.Payload)
 	return err
 }
 
-// Events with other names are discarded.
+// A handler for each event type, or for the topic of events without a type. Events of other types are discarded.
 var handlers = map[string]func(context.Context, pgx.Tx, Event) error{"OrderPlaced": createInvoice}
 
 // A worker's failure outlasts a lost connection.
@@ -60,12 +61,12 @@ func (w *worker) handleNext(ctx context.Context, db *pgx.Conn) error {
 	}
 	defer tx.Rollback(ctx)
 	var event Event
-	row := tx.QueryRow(ctx, `SELECT seq, coalesce(nullif(type, ''), topic), coalesce(id, ''), topic,
+	row := tx.QueryRow(ctx, `SELECT seq, coalesce(type, ''), coalesce(id, ''), topic,
 		coalesce(tracingspancontext, ''), key, payload FROM `+schema+".received_events_take()")
-	if err := row.Scan(&event.Seq, &event.Name, &event.ID, &event.Topic, &event.TraceContext, &event.Key, &event.Payload); err != nil {
+	if err := row.Scan(&event.Seq, &event.Type, &event.ID, &event.Topic, &event.TraceContext, &event.Key, &event.Payload); err != nil {
 		return err
 	}
-	if handlers[event.Name] == nil {
+	if event.Type != "" && handlers[event.Type] == nil {
 		return tx.Commit(ctx)
 	}
 	traced, span := startConsumerSpan(event)
@@ -86,10 +87,14 @@ func handleAndCommit(ctx context.Context, tx pgx.Tx, event Event) (err error) {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
+	handler := handlers[cmp.Or(event.Type, event.Topic)]
+	if handler == nil {
+		return errors.New("the event has no type, and its topic has no handler")
+	}
 	if err := shareTraceContext(ctx, tx); err != nil {
 		return err
 	}
-	if err := handlers[event.Name](ctx, tx, event); err != nil {
+	if err := handler(ctx, tx, event); err != nil {
 		return err
 	}
 	// The commit fails if the handler has ignored an SQL error.
@@ -112,7 +117,7 @@ func startConsumerSpan(event Event) (context.Context, trace.Span) {
 		carrier[name] = value
 	}
 	parent := propagator.Extract(context.Background(), carrier)
-	return otel.Tracer("worker").Start(parent, "process "+event.Name, trace.WithSpanKind(trace.SpanKindConsumer),
+	return otel.Tracer("worker").Start(parent, "process "+cmp.Or(event.Type, event.Topic), trace.WithSpanKind(trace.SpanKindConsumer),
 		trace.WithAttributes(attribute.String("messaging.destination.name", event.Topic), attribute.String("messaging.message.id", event.ID)))
 }
 

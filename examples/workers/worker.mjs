@@ -22,17 +22,19 @@ const otel = await import("@opentelemetry/api").catch(() => undefined);
  */
 export async function emit(db, aggregate, key, type, payload) {
   await db.query(
-    `INSERT INTO ${SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), $1, $2, $3, $4)`,
-    [aggregate, key, type, JSON.stringify(payload)],
+    `INSERT INTO ${SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+     VALUES (gen_random_uuid(), $1, $2, $3, $4, coalesce($5, nullif(current_setting('pillion.taken_context', true), '')))`,
+    [aggregate, key, type, JSON.stringify(payload), traceContext()],
   );
 }
 
 /**
  * Handles the events in DATABASE_URL until SIGINT or SIGTERM. Several processes can do so at once.
  * @param {Record<string, Handler>} handlers A function for each event type, or for the topic of events without a type.
- *   Other events are discarded.
+ *   Events of other types are discarded.
  */
 export async function serve(handlers) {
+  if (Object.keys(handlers).length === 0) throw new TypeError("serve needs a plain object, such as { OrderPlaced: handler }");
   let stopping = false;
   for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => (stopping = true));
   /** @type {string[][]} This outlasts a lost connection. */
@@ -68,12 +70,14 @@ async function handleNext(db, handlers, failures) {
   await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
   const [event] = (await db.query(`SELECT * FROM ${SCHEMA}.received_events_take()`)).rows;
   const name = event?.type || event?.topic;
-  if (!event || !Object.hasOwn(handlers, name)) {
+  const hasHandler = Object.hasOwn(handlers, name);
+  if (!event || (event.type && !hasHandler)) {
     await db.query("COMMIT");
     return Boolean(event);
   }
   try {
     await inConsumerSpan(name, event, async () => {
+      if (!hasHandler) throw new Error("the event has no type, and its topic has no handler");
       await shareTraceContext(db);
       await handlers[name](db, event);
       const { command } = await untraced(() => db.query("COMMIT"));
@@ -124,18 +128,23 @@ async function inConsumerSpan(name, event, work) {
   }
 }
 
+/** @returns {string | null} */
+function traceContext() {
+  /** @type {Record<string, string>} */
+  const carrier = {};
+  otel?.propagation.inject(otel.context.active(), carrier);
+  const lines = Object.entries(carrier).map(([name, value]) => `${name}=${value}`);
+  return carrier.traceparent ? lines.join("\n") : null;
+}
+
 /**
- * Makes the current span the parent of the events that this transaction sends or schedules.
+ * Makes the current span the parent of the events that this transaction sends or schedules without `emit`.
  * Outside a handler, call it after BEGIN.
  * @param {pg.ClientBase} db
  */
 export async function shareTraceContext(db) {
-  /** @type {Record<string, string>} */
-  const carrier = {};
-  otel?.propagation.inject(otel.context.active(), carrier);
-  if (!carrier.traceparent) return;
-  const lines = Object.entries(carrier).map(([name, value]) => `${name}=${value}`);
-  await untraced(() => db.query("SELECT set_config('pillion.taken_context', $1, true)", [lines.join("\n")]));
+  const lines = traceContext();
+  if (lines) await untraced(() => db.query("SELECT set_config('pillion.taken_context', $1, true)", [lines]));
 }
 
 const program = process.argv[1];

@@ -31,6 +31,7 @@ django.setup()
 django.core.management.call_command(handle_events.Command())
 """
 FAULTS = """
+ALTER TABLE pillion.outbox ADD shared text DEFAULT current_setting('pillion.taken_context', true);
 CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'the invoice is refused'; END $$;
 CREATE TRIGGER early BEFORE INSERT ON pillion.outbox FOR EACH ROW
   WHEN (NEW.aggregatetype = 'invoice' AND NEW.aggregateid = 'handler fails') EXECUTE FUNCTION refuse();
@@ -89,6 +90,8 @@ def check_spans(console):
     expect("the span", [span["kind"], span["parentSpanId"], span["isError"]], ["consumer", delivery["spanId"], False])
     expected = {"traceparent": f"00-{trace}-{span['spanId']}-01", "tracestate": "a=b", "baggage": "tenant=blue"}
     expect("the reply's context", reply_context("succeeds"), expected)
+    is_shared = sql("SELECT shared = tracingspancontext FROM pillion.outbox WHERE type = 'InvoiceCreated'")
+    expect("the same context for the column default", is_shared, "t")
     traces = {trace}
 
     for key in ["handler fails", "commit fails"]:
@@ -129,6 +132,12 @@ def check_silence(console, expected_traces):
     expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
 
 
+def check_untyped_event(pillion):
+    script = 'exec "$0" produce outbox.event.order --bootstrap "$KAFKA_BOOTSTRAP_SERVERS"'
+    run([*WITH_VARIABLES, "sh", "-c", script, pillion], text="{}\n")
+    wait_for("an untyped event to fail", lambda: "has no type" in sql("SELECT error FROM pillion.received_events"))
+
+
 def check(pillion, name, folder):
     os.chdir(folder)
     source = shutil.copy(ROOT / "examples" / WORKERS[name], folder)
@@ -145,6 +154,7 @@ def check(pillion, name, folder):
         variables = {"OTEL_SERVICE_NAME": "worker", "OTEL_BSP_SCHEDULE_DELAY": "100"}
         with Program(name, WITH_VARIABLES + command, folder / "worker.log", variables):
             check_silence(console, check_spans(console))
+            check_untyped_event(pillion)
     os.chdir(ROOT)
     print(f"{name}: handles events in their traces, records failures, and exports nothing else", flush=True)
 

@@ -1,10 +1,11 @@
 //! The example workers, through PgBouncer. Each gets a handler that ignores an SQL error, and one whose error has a NUL.
 //!
-//! They run in another schema and without OpenTelemetry here. tests/tracing/workers.py checks their spans.
+//! They run in another schema, without OpenTelemetry and without the outbox's column default.
+//! tests/tracing/workers.py checks their spans.
 
 use anyhow::{Context, Result};
 use pillion_client::{Compression, ProducerRecord};
-use pillion_test_kit::{Pillion, Program, succeed, tool};
+use pillion_test_kit::{Program, succeed, tool};
 use pillion_test_postgres::PgBouncer;
 use rustix::process::Signal;
 
@@ -100,7 +101,6 @@ async fn check(name: &str, source: String) -> Result<()> {
     scene.until_received(payloads).await?;
     running.terminate().await?;
     scene.database.batch_execute(TABLES).await?;
-    scene.database.batch_execute(&Pillion::new("outbox init --trace-context").succeed().await?).await?;
     let pooler = PgBouncer::start(&scene.postgres).await?;
     let start = || {
         let mut command = tool("env");

@@ -5,6 +5,7 @@ import jakarta.persistence.LockModeType;
 import jakarta.persistence.PersistenceContext;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.slf4j.LoggerFactory;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.listener.DefaultErrorHandler;
@@ -49,7 +50,10 @@ class Replies {
     /** Spring's default handler skips an event after ten failures, so an outage of the database would lose it. */
     @Bean
     static DefaultErrorHandler retryUntilHandled() {
-        return new DefaultErrorHandler(new FixedBackOff(1000, FixedBackOff.UNLIMITED_ATTEMPTS));
+        var handler = new DefaultErrorHandler(new FixedBackOff(1000, FixedBackOff.UNLIMITED_ATTEMPTS));
+        handler.setRetryListeners((record, error, attempt) -> LoggerFactory.getLogger(Replies.class)
+            .warn("offset {} of {}:{} failed", record.offset(), record.topic(), record.partition(), error));
+        return handler;
     }
 }
 // endregion

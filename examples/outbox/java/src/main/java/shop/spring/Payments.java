@@ -2,6 +2,7 @@ package shop.spring;
 
 import java.util.concurrent.CountDownLatch;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.context.annotation.Bean;
@@ -34,7 +35,10 @@ class Payments {
     /** Spring's default handler skips a record after ten failures, so an outage of the database would lose it. */
     @Bean
     static DefaultErrorHandler retryUntilHandled() {
-        return new DefaultErrorHandler(new FixedBackOff(1000, FixedBackOff.UNLIMITED_ATTEMPTS));
+        var handler = new DefaultErrorHandler(new FixedBackOff(1000, FixedBackOff.UNLIMITED_ATTEMPTS));
+        handler.setRetryListeners((record, error, attempt) -> LoggerFactory.getLogger(Payments.class)
+            .warn("offset {} of {}:{} failed", record.offset(), record.topic(), record.partition(), error));
+        return handler;
     }
 
     /** The container commits the record's offset after this returns: a crash before that repeats the record. */
