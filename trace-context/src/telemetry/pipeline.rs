@@ -117,7 +117,7 @@ impl Drop for SpanPipeline {
 pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
     static INSTANCE_ID: LazyLock<String> = LazyLock::new(|| RandomIdGenerator::default().new_trace_id().to_string());
     let attributes = settings.resource_attributes.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
-    // Jaeger takes a child that ends after its parent for clock skew, unless both spans name the same host.
+    // Jaeger's v3 API reports no clock skew between spans of the same host. Its UI compares the attribute `ip` instead.
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     Resource::builder_empty()
         .with_detector(Box::new(TelemetryResourceDetector))
