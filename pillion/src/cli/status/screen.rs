@@ -108,7 +108,8 @@ fn write_topics(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize, 
         |topic: &&Topic| if is_all { topic.is_internal } else { is_hidden_topic(&topic.name, topic.is_internal) };
     let (hidden, mut topics): (Vec<&Topic>, Vec<&Topic>) = look.topics.iter().partition(is_hidden);
     let own: u64 = hidden.iter().map(|topic| topic.bytes).sum();
-    let total: f64 = topics.iter().map(|topic| rate(topic)).sum();
+    // An empty `sum` would be printed as -0.
+    let total = topics.iter().fold(0.0, |total, topic| total + rate(topic));
     writeln!(out, "\n{}, {total:.0} offsets/s; internal topics use {}", counted(topics.len(), "topic"), size(own))?;
     if topics.is_empty() {
         return Ok(());
