@@ -63,9 +63,9 @@ impl Pool {
     /// Forgets the outstanding loans, and takes `amount` before anyone else can.
     fn refill(&self, amount: u32) -> Option<OwnedSemaphorePermit> {
         let seconds = self.timeout.as_secs();
-        tracing::info!(
+        tracing::warn!(
             seconds,
-            "shared memory has not been returned in time, so the process uses more than it planned"
+            "a slow connector or subscription is holding shared memory, so the process may exceed its memory budget"
         );
         let free = Arc::new(Semaphore::new(self.size));
         let permit = Arc::clone(&free).try_acquire_many_owned(amount).ok();

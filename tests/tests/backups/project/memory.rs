@@ -9,6 +9,7 @@ use crate::scene::{consume, start, until};
 const SMALLEST_BUDGET: &str = "memory.budget.bytes = 8388608";
 /// The budget of a 64 MiB container.
 const USUAL_BUDGET: &str = "memory.budget.bytes = 40265280";
+const OVERSIZED_ROW: &str = "SELECT 'order', 'k', 'Placed', to_jsonb(repeat('x', 60000000))";
 
 fn peak_bytes(running: &Running) -> Result<u64> {
     Process::new(running.process_id().context("pillion has exited")?).peak_resident_bytes()
@@ -64,7 +65,7 @@ async fn assert_oversized_row_is_not_read(settings: &str, loses_slots: bool) -> 
         project.drop_slots().await?;
     }
     project.send(4..=4).await?;
-    project.execute(&format!("{INSERT} SELECT 'order', 'k', 'Placed', to_jsonb(repeat('x', 60000000))")).await?;
+    project.execute(&format!("{INSERT} {OVERSIZED_ROW}")).await?;
     project.send(5..=5).await?;
     let running = project.run().await?;
     project.assert_delivered(&running, 5).await?;
@@ -82,4 +83,20 @@ async fn a_recovery_does_not_read_an_oversized_row() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_poller_does_not_read_an_oversized_row() -> Result<()> {
     assert_oversized_row_is_not_read("source.mode = 'polling'\nsnapshot = 'initial'", false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_does_not_read_an_oversized_row() -> Result<()> {
+    let peak_of_snapshot = async |has_oversized_row: bool| {
+        let project = Project::new(TEN_SLOTS, &format!("{USUAL_BUDGET}\nsnapshot = 'initial'")).await?;
+        project.execute(&format!("{INSERT} {OVERSIZED_ROW} WHERE {has_oversized_row}")).await?;
+        project.send(1..=1).await?;
+        let running = project.run().await?;
+        running.log_with("the initial snapshot has been read").await?;
+        project.assert_delivered(&running, 1).await?;
+        peak_bytes(&running)
+    };
+    let added = peak_of_snapshot(true).await?.saturating_sub(peak_of_snapshot(false).await?);
+    assert!(added < 30 << 20, "{added} bytes");
+    Ok(())
 }
