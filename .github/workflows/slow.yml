@@ -56,7 +56,10 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-      # The runner has Docker, kind, kubectl and Helm.
+      # The runner has Docker, kind and kubectl. This is the oldest Helm that reads a project's file.
+      - uses: azure/setup-helm@v4
+        with:
+          version: v3.17.3
       - run: make kubernetes
       - run: tests/kubernetes/kind.sh make test-kubernetes
       - if: failure()

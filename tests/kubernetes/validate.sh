@@ -61,7 +61,7 @@ accepts project --set-file config=$project --set envSecret=shop
 grep -q 'args: \[run\]' "$directory/project.yaml"
 grep -q '^ *\[subscription.orders\]$' "$directory/project.yaml"
 accepts project-without-secret --set-file config=$project
-accepts project-and-values --set-file config=$project --values tests/kubernetes/values.yaml --set backup.url=
+accepts project-and-values --set-file config=$project --values tests/kubernetes/values.yaml --set backup.url=,backup.claim=
 grep -q '"min.insync.replicas" = 2$' "$directory/project-and-values.yaml"
 # Pillion refuses a key that is set twice.
 [[ $(grep -c 'on\.error' "$directory/project-and-values.yaml") == 1 ]]
@@ -71,6 +71,7 @@ accepts windows --set-file "config=$directory/windows.toml" --set envSecret=shop
 cmp "$directory/project.yaml" "$directory/windows.yaml"
 
 cat - $project >"$directory/variables.toml" <<'TOML'
+# helm install pillion --set envSecret=shop
 postgres.url = "postgresql://relay:${env:PASSWORD}@db:5432/orders"
 sasl.password = "${env:PASSWORD}"
 sasl.scram.users = ["a=${env:A}", "b=${env:B}"]
@@ -88,7 +89,9 @@ refuses_line ConfigMap 'postgres.url = "postgresql://db/orders?password=hunter2"
 refuses_line ConfigMap 'database = { "password" = """hunter2""" }'
 refuses_line ConfigMap 'sasl.scram.users = "admin=hunter2"'
 refuses_line 'manages listeners' 'listeners = "SASL_SSL://0.0.0.0:9092"'
-refuses_line 'Set cluster.secret' 'cluster.postgres = "postgresql://db/pillion"'
+refuses 'manages cluster.postgres' cluster.secret=arbiter --set-file config=<(cat - $project <<<'cluster.postgres = "postgresql://db/set"')
+refuses 'backup.claim is mounted' backup.claim=backups --set-file config=$project
+refuses 'both in config and in connectors' connectors.orders.secret=other --set-file config=$project
 
 python3 -m venv "$directory/python"
 # It carries the schemas of each release of Kubernetes.

@@ -9,10 +9,10 @@
 {{- end }}
 
 {{- /* Comments are stored too, so this reads the text. */}}
-{{- $password := `(?i)://[^\s:/"']*:[^\s@"]+@|(password|secret)\s*=\s*\\?["']?[^\s"'&;\\]|PRIVATE KEY-----` }}
+{{- $password := `(?i)://[^\s:/"']*:[^\s@"]+@|(password|[._]secret)\s*=\s*\\?["']?[^\s"'&;\\]|PRIVATE KEY-----` }}
 {{- range $index, $line := include "pillion.project.text" . | splitList "\n" }}
 {{- if regexMatch $password (regexReplaceAll $variable $line "") }}
-{{- fail (printf "Line %d of config has a password or a private key, which would be stored in a ConfigMap. %s" (add1 $index) $useSecret) }}
+{{- fail (printf "Line %d of config has a password or a private key. The file is stored in a ConfigMap, with its comments. %s" (add1 $index) $useSecret) }}
 {{- end }}
 {{- end }}
 
@@ -29,12 +29,20 @@
 {{- /* The pod's variables replace log.dirs, node.id and ui.metrics.listen. Replacing a listener could turn its TLS off. */}}
 {{- if has $key (list "listeners" "advertised.listeners" "cluster.size" "cluster.listener" "cluster.advertised.listener") }}
 {{- fail (printf "The chart manages %s. Remove it from the file in config." $key) }}
-{{- else if and (eq $key "cluster.postgres") (not $.Values.cluster.secret) }}
-{{- fail "config sets cluster.postgres, but the chart would run a single node. Set cluster.secret and cluster.key to a Secret and its key with that URL." }}
+{{- else if eq $key "cluster.postgres" }}
+{{- fail "The chart manages cluster.postgres. Remove it from the file in config. Set cluster.secret and cluster.key to a Secret and its key with that URL." }}
+{{- else if and (eq $key "backup.url") $backup.claim (not (hasPrefix "/var/backups/pillion" $text)) }}
+{{- fail "backup.claim is mounted at /var/backups/pillion, but the file in config has another backup.url. Remove the file's backup line to use the claim." }}
 {{- end }}
 {{- end }}
 
-{{- /* The file takes precedence over the chart's defaults, but a value that the user chose is never ignored. */}}
+{{- range $name, $_ := .Values.connectors }}
+{{- if hasKey $file (printf "connector.%s.postgres.url" $name) }}
+{{- fail (printf "Connector %s has a database both in config and in connectors. Remove one of them." $name) }}
+{{- end }}
+{{- end }}
+
+{{- /* The file takes precedence over a value that equals the chart's default. Any other value must agree with it. */}}
 {{- $defaults := dict "on.failure" "pause" "backup.url" "" "backup.restore" "if-empty" }}
 {{- range $values := list .Values.settings (dict "backup.url" $backup.url "backup.restore" $backup.restore) }}
 {{- range $key, $value := $values }}
