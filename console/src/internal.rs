@@ -11,7 +11,7 @@ pub use crate::config::console_settings;
 pub use crate::health::service::StartCondition;
 pub use crate::server::log_start_warnings;
 pub use crate::traces::advice::TraceAdvice;
-pub use crate::watched::{set_start_conditions, show_backups, show_empty_directory, subscription_started};
+pub use crate::watched::{set_start_conditions, show_backups, show_empty_directory, show_idle, subscription_started};
 
 /// The list of problems.
 pub mod problems {

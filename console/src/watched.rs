@@ -69,6 +69,7 @@ struct Parts {
     subscriptions: Vec<WatchedSubscription>,
     backups: Option<watch::Receiver<Backups>>,
     empty_directory: Option<String>,
+    idle_reason: Option<String>,
     start_conditions: Option<Vec<Arc<StartCondition>>>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
@@ -92,6 +93,11 @@ pub fn show_empty_directory(watched: &Watched, reason: Option<String>) {
     watched.parts.write().empty_directory = reason;
 }
 
+/// Shows the reason why the process only answers probes.
+pub fn show_idle(watched: &Watched, reason: String) {
+    watched.parts.write().idle_reason = Some(reason);
+}
+
 /// Sets the conditions of `/readyz?part=service`, which can be checked before any part has started.
 pub fn set_start_conditions(watched: &Watched, conditions: impl Iterator<Item = StartCondition>) {
     watched.parts.write().start_conditions = Some(conditions.map(Arc::new).collect());
@@ -101,6 +107,10 @@ impl Watched {
     /// Returns `None` until they are set.
     pub(crate) fn start_conditions(&self) -> Option<Vec<Arc<StartCondition>>> {
         self.parts.read().start_conditions.clone()
+    }
+
+    pub(crate) fn idle_reason(&self) -> Option<String> {
+        self.parts.read().idle_reason.clone()
     }
 
     pub(crate) fn empty_directory(&self) -> Option<String> {

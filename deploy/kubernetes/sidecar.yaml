@@ -7,56 +7,18 @@
 # To rotate a database password without restarting pillion, give it a URL without one, and add the key `pgpass` with
 # `*:*:*:USER:PASSWORD` to the database's secret.
 #
-# It is a native sidecar (an init container with restartPolicy Always): it starts before the service, stops after it, and
-# is restarted independently. The service may start before the broker, so its Kafka client must retry.
+# It is a native sidecar (an init container with restartPolicy Always, Kubernetes 1.29 or later): it starts before the
+# service, stops after it, and is restarted independently. The service may start before the broker, so its Kafka client
+# must retry.
 # PostgreSQL must run with wal_level=logical; `pillion doctor` checks the rest of the setup.
 #
-# The first two objects refuse a second replica. They belong to no namespace, and all sidecars share them. They need
-# Kubernetes 1.30 and a cluster administrator. If you remove them, the rest runs on 1.29, and you must keep one replica.
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata:
-  name: pillion-single-replica
-spec:
-  # A request to scale has no labels, so a label of the Service names the StatefulSet.
-  paramKind: { apiVersion: v1, kind: Service }
-  matchConstraints:
-    resourceRules:
-      - { apiGroups: [apps], apiVersions: [v1], resources: [statefulsets, statefulsets/scale], operations: [CREATE, UPDATE] }
-  validations:
-    - expression: object.metadata.name != params.metadata.labels['pillion/single-replica'] || object.spec.?replicas.orValue(0) <= 1
-      message: >-
-        A second replica would start a second, empty broker, which would compete for the first one's replication slot and
-        backups. Keep one replica, or use pillion's shared-broker.yaml or Helm chart.
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata:
-  name: pillion-single-replica
-spec:
-  policyName: pillion-single-replica
-  paramRef:
-    selector:
-      matchExpressions: [{ key: pillion/single-replica, operator: Exists }]
-    parameterNotFoundAction: Allow
-  validationActions: [Deny]
----
-# The defaults of the Secret order-backup.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: order-backup-defaults
-  labels: { app: order }
-data:
-  # With `never`, pillion exits after the loss of its volume, and the service cannot start. Without backups, the
-  # setting only causes a warning.
-  PILLION_BACKUP_RESTORE: if-empty
----
+# Keep one replica, because the volume holds one broker's log. In any further pod, pillion only answers probes, so it cannot
+# take the slot or the backups over. Pod 0 publishes that pod's events, but that pod's Kafka clients have no broker.
 apiVersion: v1
 kind: Service
 metadata:
   name: order
-  labels: { app: order, pillion/single-replica: order }
+  labels: { app: order }
 spec:
   # The pod is not ready while pillion's container restarts, but the service still works, and there is no other pod.
   publishNotReadyAddresses: true
@@ -97,9 +59,9 @@ spec:
           args: [run]
           # With this Secret, pillion takes backups, and a lost volume restores itself:
           #   kubectl create secret generic order-backup --from-literal=PILLION_BACKUP_URL=s3://BUCKET/order \
-          #     --from-literal=AWS_REGION=… --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
+          #     --from-literal=PILLION_BACKUP_RESTORE=if-empty --from-literal=AWS_REGION=… \
+          #     --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=…
           envFrom:
-            - configMapRef: { name: order-backup-defaults }
             - secretRef: { name: order-backup, optional: true }
           # Settings are variables rather than flags, so that commands under `kubectl exec` have them too.
           env:
@@ -118,6 +80,10 @@ spec:
             # so it stays on the pod's loopback: kubectl port-forward order-0 9180
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
             - { name: PILLION_UI_ALLOWED_HOSTS, value: "localhost" }
+            # Only pod 0 runs a broker. If its start fails, pillion lets the service start before it exits.
+            - name: PILLION_SIDECAR_ORDINAL
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - name: PILLION_POSTGRES
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }

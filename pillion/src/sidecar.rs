@@ -8,6 +8,7 @@
 //! In a member of a replica set, the connectors publish only while it leads, `on.failure` defaults to `pause`, and a halt
 //! of the member ends the process.
 
+mod idle;
 mod memory;
 mod parts;
 mod work;
@@ -65,18 +66,16 @@ struct DataDirectory {
     was_empty: bool,
 }
 
-/// A process whose console responds, and whose data directory may be opened.
-struct Admitted {
+/// A process whose console responds, before it has touched its data directory.
+struct Starting {
     configuration: Configuration,
-    console: Option<Console>,
     watched: Watched,
-    guard: Option<Guard>,
     backup_memory: pillion_backup::Reservation,
 }
 
-impl Admitted {
-    /// It may be dropped at any point.
-    async fn wait(mut configuration: Configuration) -> Result<Self> {
+impl Starting {
+    /// The caller keeps the console until the start has succeeded, so that it can outlast a failure.
+    async fn begin(mut configuration: Configuration) -> Result<(Self, Option<Console>)> {
         telemetry::queue_logs();
         memory::share_budget(&mut configuration);
         for warning in &configuration.warnings {
@@ -101,8 +100,12 @@ impl Admitted {
         let connectors = configuration.connectors.iter().map(|it| StartCondition::of_connector(it.name(), &it.config));
         let subscriptions = configuration.subscriptions.iter().map(|it| StartCondition::of_subscription(&it.config));
         set_start_conditions(&watched, connectors.chain(subscriptions));
-        let guard = Box::pin(Guard::admit(&mut configuration, &watched)).await?;
-        Ok(Self { configuration, console, watched, guard, backup_memory })
+        Ok((Self { configuration, watched, backup_memory }, console))
+    }
+
+    /// Waits until the data directory may be opened. It may be dropped at any point.
+    async fn admit(&mut self) -> Result<Option<Guard>> {
+        Box::pin(Guard::admit(&mut self.configuration, &self.watched)).await
     }
 }
 
@@ -117,11 +120,35 @@ impl Sidecar {
 
     /// As [`Self::start`], but the parts named in `held` wait until the caller starts them.
     pub(crate) async fn start_except(configuration: Configuration, held: &[Name]) -> Result<Self> {
-        Self::start_admitted(Admitted::wait(configuration).await?, held).await
+        let (mut starting, console) = Starting::begin(configuration).await?;
+        let guard = starting.admit().await?;
+        Ok(Self { console, ..Self::start_admitted(starting, guard, held).await? })
     }
 
-    async fn start_admitted(admitted: Admitted, held: &[Name]) -> Result<Self> {
-        let Admitted { mut configuration, console, watched, guard, backup_memory } = admitted;
+    /// As [`Self::start`], but it follows `sidecar.ordinal`, and returns `None` if it was stopped while it waited.
+    async fn start_unless_stopped(configuration: Configuration, stop: &CancellationToken) -> Result<Option<Self>> {
+        let ordinal = configuration.sidecar_ordinal;
+        let (mut starting, console) = Starting::begin(configuration).await?;
+        let watched = starting.watched.clone();
+        if ordinal.is_some_and(|ordinal| ordinal > 0) {
+            idle::as_further_replica(&watched, stop).await;
+            return Ok(None);
+        }
+        let started = match stop.run_until_cancelled(starting.admit()).await {
+            None => return Ok(None),
+            Some(Ok(guard)) => Self::start_admitted(starting, guard, &[]).await,
+            Some(Err(error)) => Err(error),
+        };
+        if let Err(error) = &started
+            && ordinal.is_some()
+        {
+            idle::after_failed_start(&watched, error, stop).await;
+        }
+        Ok(Some(Self { console, ..started? }))
+    }
+
+    async fn start_admitted(starting: Starting, guard: Option<Guard>, held: &[Name]) -> Result<Self> {
+        let Starting { mut configuration, watched, backup_memory } = starting;
         let backups = backups::Prepared::new(&mut configuration, backup_memory)?;
         initial_topics::create(&configuration).await?;
         let data_directory = configuration.broker.as_ref().map(DataDirectory::of);
@@ -175,7 +202,7 @@ impl Sidecar {
         watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
-        Ok(Self { broker, parts, backups: own_backups, is_on_hold, watched, console, data_directory, tasks })
+        Ok(Self { broker, parts, backups: own_backups, is_on_hold, watched, console: None, data_directory, tasks })
     }
 
     /// Address of the broker's first listener, connectable from this machine.
@@ -369,8 +396,7 @@ impl DataDirectory {
 /// anew by `reread`.
 pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: CancellationToken) -> Result<()> {
     let mut reloading = Reloading::new(reread, configuration.fixed.clone())?;
-    let Some(admitted) = stop.run_until_cancelled(Admitted::wait(configuration)).await else { return Ok(()) };
-    let mut sidecar = Sidecar::start_admitted(admitted?, &[]).await?;
+    let Some(mut sidecar) = Sidecar::start_unless_stopped(configuration, &stop).await? else { return Ok(()) };
     let mut recorder = sidecar.data_directory.as_ref().map(|directory| failures::Recorder::new(&directory.path));
     let outcome = match sidecar.announce().map(|()| sidecar.print_banner()) {
         Ok(()) => loop {

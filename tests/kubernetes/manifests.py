@@ -12,7 +12,6 @@ from cluster import (
     SHOP_IMAGE,
     VOLUME_SIZE,
     Container,
-    error_of,
     eventually,
     expect,
     step,
@@ -44,18 +43,30 @@ def manifest(name):
     return text
 
 
-def check_single_replica(namespace, text):
-    def scale(name, replicas):
-        namespace.kubectl("scale", f"statefulset/{name}", f"--replicas={replicas}")
+def backup_variables(bucket):
+    return {"PILLION_BACKUP_URL": bucket.url, "PILLION_BACKUP_RESTORE": "if-empty", **bucket.credentials}
 
-    expect("Keep one replica", error_of(lambda: scale("order", 2)))
-    expect("Keep one replica", error_of(lambda: namespace.apply(text.replace("replicas: 1", "replicas: 2"))))
-    other = text.split("\n---\n")[-1].replace("order", "other").replace("replicas: 1", "replicas: 2")
-    namespace.kubectl("create", "--dry-run=server", "--filename=-", text=other)
-    scale("order", 0)
-    namespace.kubectl("wait", "--for=delete", "pod/order-0", "--timeout=90s")
-    scale("order", 1)
-    namespace.wait_until_ready("order-0")
+
+def check_second_replica(namespace):
+    """It must not block a rollout, and must stay idle although the first pod was away."""
+    namespace.kubectl("scale", "statefulset/order", "--replicas=2")
+    namespace.wait_until_ready("order-1")
+    namespace.roll("statefulset/order")
+    expect("Keep one replica", Container(namespace, "order-1", "pillion").trouble())
+    namespace.kubectl("scale", "statefulset/order", "--replicas=1")
+    namespace.kubectl("wait", "--for=delete", "pod/order-1", "--timeout=90s")
+
+
+def check_failed_start(broker, application):
+    """The service of a new pod must start beside a data directory that pillion refuses, and outlast pillion's exit."""
+    namespace = broker.namespace
+    with volumes.unreadable(broker):
+        namespace.kubectl("delete", "pod", broker.pod)
+        eventually("a failed start", lambda: expect("the start failed", broker.trouble()))
+        application.wait_for_start()
+        with application.serving():
+            exit_code = ".status.initContainerStatuses[0].lastState.terminated.exitCode"
+            eventually("pillion's exit", lambda: expect("1", namespace.get(f"pod/{broker.pod}", exit_code)))
 
 
 def crash_sidecar(namespace):
@@ -69,9 +80,8 @@ def crash_sidecar(namespace):
 
 def sidecar(namespace, postgres, bucket):
     namespace.create_secret("order-database", {"url": postgres.create("orders")})
-    namespace.create_secret("order-backup", {"PILLION_BACKUP_URL": bucket.url, **bucket.credentials})
-    text = manifest("sidecar.yaml")
-    namespace.apply(text)
+    namespace.create_secret("order-backup", backup_variables(bucket))
+    namespace.apply(manifest("sidecar.yaml"))
     broker = Container(namespace, "order-0", "pillion")
     events = Events(postgres, "orders")
     application = Application(postgres.container)
@@ -86,7 +96,9 @@ def sidecar(namespace, postgres, bucket):
         events.wait_for_delivery(broker)
         broker.check_commands(COMMANDS | CONNECTOR_COMMANDS | BROKER_COMMANDS)
         step("a second replica")
-        check_single_replica(namespace, text)
+        check_second_replica(namespace)
+        step("a failed start")
+        check_failed_start(broker, application)
         step("a rollout")
         roll()
         step("a crashing container")
@@ -130,8 +142,7 @@ def shared_broker(namespace, postgres, bucket):
     users = ["admin", "order", "order-connector", "payment", "payment-connector"]
     namespace.create_secret("pillion-passwords", {user: secrets.token_hex(12) for user in users})
     namespace.create_secret("pillion-broker-tls", certificate(namespace.folder))
-    backup = {"PILLION_BACKUP_URL": bucket.url, "PILLION_BACKUP_RESTORE": "if-empty"}
-    namespace.create_secret("pillion-broker-backup", backup | bucket.credentials)
+    namespace.create_secret("pillion-broker-backup", backup_variables(bucket))
     for service in ("order", "payment"):
         namespace.create_secret(f"{service}-database", {"url": postgres.create(f"{service}s")})
     namespace.apply(manifest("shared-broker.yaml"))

@@ -4,7 +4,7 @@ It needs kubectl, helm, openssl, and a test cluster with Kubernetes 1.30 whose d
 kind.sh creates one. The cluster must have or pull the images in IMAGE, SHOP_IMAGE, POSTGRES_IMAGE and RCLONE_IMAGE, whose
 defaults are in cluster.py. MEMORY raises pillion's limit of 64Mi for an unoptimized build.
 
-Each scenario deletes its namespace. The admission policy of sidecar.yaml remains, because other sidecars may share it.
+Each scenario deletes its namespace.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""The accidents of a broker's volume: it fills up, or it is deleted."""
+"""The accidents of a broker's volume: it fills up, is damaged, or is deleted."""
 
 from contextlib import contextmanager
 
@@ -65,6 +65,15 @@ def without_a_free_byte(broker):
         expect_full(broker)
         yield
         shell.run("rm", "/data/ballast")
+
+
+@contextmanager
+def unreadable(broker):
+    """Damages a file that only a start reads."""
+    with mounted(broker) as shell:
+        shell.run("sh", "-c", "cp /data/meta.properties /data/meta.saved && echo damaged > /data/meta.properties")
+        yield
+        shell.run("mv", "/data/meta.saved", "/data/meta.properties")
 
 
 def delete(broker):

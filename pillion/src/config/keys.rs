@@ -112,6 +112,8 @@ pub(crate) const KAFKA_ENVIRONMENT: &str = "kafka.environment";
 
 /// Which log lines are written.
 pub(crate) const LOG_LEVEL: &str = "log.level";
+/// The index of the pod, if the process is the sidecar of a StatefulSet.
+pub(crate) const SIDECAR_ORDINAL: &str = "sidecar.ordinal";
 
 /// Where the broker keeps its data unless told otherwise.
 pub(super) const DEFAULT_DATA_DIR: &str = "pillion-data";

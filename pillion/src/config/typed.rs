@@ -54,6 +54,8 @@ pub(crate) struct Configuration {
     pub(crate) console_options: ConsoleOptions,
     /// `log.level`, if it was given.
     pub(crate) log_level: Option<String>,
+    /// `sidecar.ordinal`, if it was given.
+    pub(crate) sidecar_ordinal: Option<u32>,
     /// The topics to create before the broker starts.
     pub(crate) initial_topics: Vec<NewTopic>,
     /// What a reload cannot change.
@@ -111,6 +113,7 @@ impl Configuration {
         }
         let (console, console_options) = reader.console();
         let log_level = reader.log_level();
+        let sidecar_ordinal = reader.sidecar_ordinal();
         let problems: Vec<_> = reader.problems.iter().map(|problem| secrets.message(problem)).collect();
         let lacks_only_database = lacks_database && problems.len() == 1;
         ConfigurationError::unless_none(problems)
@@ -125,6 +128,7 @@ impl Configuration {
             console,
             console_options,
             log_level,
+            sidecar_ordinal,
             initial_topics,
             fixed,
             warnings,
@@ -263,6 +267,16 @@ impl Reader {
             self.problems.push(format!("log.level ({}): {reason}", setting.origin));
         }
         Some(setting.value.clone())
+    }
+
+    fn sidecar_ordinal(&mut self) -> Option<u32> {
+        // Kubernetes passes an empty value to a pod without an index.
+        let setting = self.settings.get(keys::SIDECAR_ORDINAL).filter(|setting| !setting.value.is_empty())?;
+        let ordinal = setting.value.trim().parse().ok();
+        if ordinal.is_none() {
+            self.problems.push(format!("sidecar.ordinal ({}): expected a whole number from 0", setting.origin));
+        }
+        ordinal
     }
 
     fn data_directory(&mut self) -> PathBuf {

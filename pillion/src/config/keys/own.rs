@@ -5,7 +5,7 @@ use pillion_settings::{Change, Setting, Table, exact_boolean, password, text};
 
 use super::{
     ADVERTISED_LISTENERS, AUTO_INIT, CLUSTER_POSTGRES, DATABASE_NAME, DEFAULT_DATA_DIR, DEFAULT_LISTENER,
-    KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, LOG_LEVEL, POSTGRES_URL,
+    KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, LOG_LEVEL, POSTGRES_URL, SIDECAR_ORDINAL,
 };
 use crate::config::defaults;
 
@@ -61,4 +61,7 @@ pub(super) static PROCESS: Table<()> = Table::new(|| vec![
     Row::checked(LOG_LEVEL, text("error, warn, info, debug or trace, optionally followed by comma-separated MODULE=LEVEL"),
         "info",
         "the log filter, such as info,pillion_cdc=debug; PILLION_LOG and RUST_LOG take precedence").applied(Change::OnReload),
+    Row::checked(SIDECAR_ORDINAL, text("a whole number from 0"), "",
+        "the index of a sidecar's pod in its StatefulSet. In pod 0, a failed start answers probes for 30 seconds before \
+         it exits. In other pods, pillion only answers probes"),
 ]);

@@ -114,3 +114,31 @@ async fn a_subscription_without_a_connection_does_not_stop_a_service_that_has_pu
     let _running = project.command("run --set subscription.orders.auto.init=true").start().await?;
     project.until_probe_passes("--part service").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_may_start_although_its_sidecar_cannot() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "sidecar.ordinal = 0\nbackup.restore = 'never'").await?;
+    project.stop(project.run_with_history().await?).await?;
+    fs::write(project.path("pillion-data/meta.properties"), "damaged")?;
+    for (directory, reason) in [("pillion-data", "meta.properties"), ("new-volume", "pillion restore")] {
+        let mut failing = project.command(&format!("run --data-dir {directory}")).spawn()?;
+        project.until_probe_fails("", "the start failed").await?;
+        project.until_probe_fails("--part broker", reason).await?;
+        project.until_probe_passes("--part service").await?;
+        assert!(failing.terminate().await.is_err(), "the exit code must report the failure");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_replica_starts_its_service_and_takes_nothing_over() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "sidecar.ordinal = 0").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let mut second = project.command("run --data-dir second --set sidecar.ordinal=1").spawn()?;
+    project.until_probe_passes("--part service").await?;
+    project.until_probe_fails("", "Keep one replica").await?;
+    project.send(4..=4).await?;
+    second.terminate().await?;
+    assert!(!project.path("second").exists());
+    project.assert_delivered(&project.run().await?, 4).await
+}
