@@ -147,8 +147,8 @@ fn readiness_allowing(watched: &Watched, Asked { part, allow, disk }: Asked) -> 
         service::obstacles(watched).into_iter().for_each(|(part, sentence)| add(part, sentence));
         return Readiness { ready: reasons.is_empty(), reasons };
     }
-    if let Some(reason) = watched.idle_reason() {
-        add("process".to_owned(), Sentence::new("it only answers probes", Some(reason)));
+    if let Some(idle) = watched.idle() {
+        add("process".to_owned(), Sentence::new("it only responds to probes", Some(idle.reason())));
         return Readiness { ready: false, reasons };
     }
     if watched.is_stopping() {

@@ -17,7 +17,7 @@ use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
 use tokio::sync::watch;
 
-use crate::internal::{Backups, StartCondition};
+use crate::internal::{Backups, Idle, StartCondition};
 use crate::problems::Checks;
 use crate::traces::TraceStore;
 use crate::viewer::{Role, Viewer};
@@ -69,7 +69,7 @@ struct Parts {
     subscriptions: Vec<WatchedSubscription>,
     backups: Option<watch::Receiver<Backups>>,
     empty_directory: Option<String>,
-    idle_reason: Option<String>,
+    idle: Option<Idle>,
     start_conditions: Option<Vec<Arc<StartCondition>>>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
@@ -93,9 +93,9 @@ pub fn show_empty_directory(watched: &Watched, reason: Option<String>) {
     watched.parts.write().empty_directory = reason;
 }
 
-/// Shows the reason why the process only answers probes.
-pub fn show_idle(watched: &Watched, reason: String) {
-    watched.parts.write().idle_reason = Some(reason);
+/// Shows that the process only responds to probes.
+pub fn show_idle(watched: &Watched, idle: Idle) {
+    watched.parts.write().idle = Some(idle);
 }
 
 /// Sets the conditions of `/readyz?part=service`, which can be checked before any part has started.
@@ -109,8 +109,8 @@ impl Watched {
         self.parts.read().start_conditions.clone()
     }
 
-    pub(crate) fn idle_reason(&self) -> Option<String> {
-        self.parts.read().idle_reason.clone()
+    pub(crate) fn idle(&self) -> Option<Idle> {
+        self.parts.read().idle.clone()
     }
 
     pub(crate) fn empty_directory(&self) -> Option<String> {

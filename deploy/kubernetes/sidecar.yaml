@@ -12,15 +12,15 @@
 # must retry.
 # PostgreSQL must run with wal_level=logical; `pillion doctor` checks the rest of the setup.
 #
-# Keep one replica, because the volume holds one broker's log. In any further pod, pillion only answers probes, so it cannot
-# take the slot or the backups over. Pod 0 publishes that pod's events, but that pod's Kafka clients have no broker.
+# Keep one replica, because the volume holds one broker's log. In any further pod, pillion only responds to probes, so it
+# cannot take the slot or the backups over. Pod 0 publishes that pod's events, but that pod's Kafka clients have no broker.
 apiVersion: v1
 kind: Service
 metadata:
   name: order
   labels: { app: order }
 spec:
-  # The pod is not ready while pillion's container restarts, but the service still works, and there is no other pod.
+  # The pod is not ready while pillion's container restarts, but the service still works.
   publishNotReadyAddresses: true
   selector: { app: order }
   ports:
@@ -80,7 +80,7 @@ spec:
             # so it stays on the pod's loopback: kubectl port-forward order-0 9180
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
             - { name: PILLION_UI_ALLOWED_HOSTS, value: "localhost" }
-            # Only pod 0 runs a broker. If its start fails, pillion lets the service start before it exits.
+            # Only pod 0 runs a broker. If its start fails, pillion responds to the startup probe before it exits.
             - name: PILLION_SIDECAR_ORDINAL
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }

@@ -128,10 +128,12 @@ impl Sidecar {
     /// As [`Self::start`], but it follows `sidecar.ordinal`, and returns `None` if it was stopped while it waited.
     async fn start_unless_stopped(configuration: Configuration, stop: &CancellationToken) -> Result<Option<Self>> {
         let ordinal = configuration.sidecar_ordinal;
+        let directory = configuration.broker.as_ref().map(|broker| broker.data_directory.clone());
         let (mut starting, console) = Starting::begin(configuration).await?;
         let watched = starting.watched.clone();
         if ordinal.is_some_and(|ordinal| ordinal > 0) {
-            idle::as_further_replica(&watched, stop).await;
+            idle::report_further_replica(&watched);
+            stop.cancelled().await;
             return Ok(None);
         }
         let started = match stop.run_until_cancelled(starting.admit()).await {
@@ -142,7 +144,7 @@ impl Sidecar {
         if let Err(error) = &started
             && ordinal.is_some()
         {
-            idle::after_failed_start(&watched, error, stop).await;
+            stop.run_until_cancelled(idle::after_failed_start(&watched, error, directory.as_deref())).await;
         }
         Ok(Some(Self { console, ..started? }))
     }

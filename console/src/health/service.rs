@@ -20,6 +20,29 @@ const RESPONSE_TIME: Duration = Duration::from_millis(600);
 /// Probes need no login, so they must not be able to open connections without a pause.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The reason why a sidecar runs nothing but its probes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Idle {
+    /// Its pod is not the first of the StatefulSet.
+    FurtherReplica,
+    /// Its start failed with this error.
+    FailedStart(String),
+}
+
+impl Idle {
+    /// The explanation for logs, probes and the problem list.
+    pub fn reason(&self) -> String {
+        match self {
+            Self::FurtherReplica => {
+                "only the sidecar of pod 0 runs a broker and connectors. It publishes this pod's events too, \
+                but Kafka clients in this pod have no broker. Keep one replica, or use a shared broker"
+                    .to_owned()
+            }
+            Self::FailedStart(error) => format!("the start failed: {error}"),
+        }
+    }
+}
+
 /// The condition that one connector or subscription sets for the start.
 pub struct StartCondition {
     subject: Subject,
@@ -87,9 +110,20 @@ pub(super) fn obstacles(watched: &Watched) -> Vec<(String, Sentence)> {
     let Some(conditions) = watched.start_conditions() else {
         return vec![("process".to_owned(), Sentence::new("it is starting", None))];
     };
+    let is_further_replica = watched.idle() == Some(Idle::FurtherReplica);
     let mut obstacles = Vec::new();
     for condition in conditions {
-        let (Verdict::Unmet(cause) | Verdict::Unknown(cause)) = condition.verdict.lock().clone() else { continue };
+        let cause = match condition.verdict.lock().clone() {
+            Verdict::Met => continue,
+            // Pod 0 has the broker that decides this, and Kubernetes creates a further pod only while pod 0 is ready.
+            Verdict::Unknown(_) if is_further_replica => continue,
+            Verdict::Unmet(cause) if is_further_replica => {
+                format!(
+                    "{cause}. Only pod 0 creates tables and slots, so scale to one replica, or run `pillion setup --apply`"
+                )
+            }
+            Verdict::Unmet(cause) | Verdict::Unknown(cause) => cause,
+        };
         let part = match &condition.subject {
             Subject::Connector { name, .. } => format!("connector {name}"),
             Subject::Subscription(config) => format!("subscription {}", config.name),

@@ -168,6 +168,9 @@ codes! {
     RESTORE_ON_HOLD = "restore-on-hold", Critical, "only the broker runs after a restore",
         "A restored directory was not resumed. It is critical once connectors or subscriptions have waited for 15 minutes.",
         "Unless this is a rehearsal, start once with `--resume-after-restore`.";
+    SIDECAR_IDLE = "sidecar-idle", Critical, "it only responds to probes",
+        "The sidecar's start has failed, or its pod is a second replica.",
+        "See docs/deployment.md#kubernetes.";
     NOT_RUNNING = "not-running", Critical, "not running",
         "A command found a connector or a subscription stopped. It is critical after a failure.",
         "Read its process's log, and start it.";

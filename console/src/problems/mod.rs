@@ -121,6 +121,7 @@ pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
     conditions.extend(watched.subscriptions().iter().flat_map(|it| subscriptions::check(it, watched, now)));
     conditions.extend(watched.backups().iter().flat_map(|it| backups::problems(it, now_ms)));
     conditions.extend(watched.empty_directory().map(of_empty_directory));
+    conditions.extend(watched.idle().map(|idle| codes::SIDECAR_IDLE.of(&Subject::only("process"), idle.reason())));
     conditions.extend(letters::check(watched, now_ms));
     conditions.extend(checks.reported.lock().values().flatten().cloned());
     let mut problems = delays.apply(conditions, now);

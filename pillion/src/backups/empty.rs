@@ -29,7 +29,7 @@ const SLOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time for which an unreachable database delays the other parts.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest wait for a command that works on the directory. A large restore takes many minutes.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(3600);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 const TICK: Duration = Duration::from_millis(50);
@@ -83,7 +83,7 @@ fn has_records(directory: &Path) -> bool {
 }
 
 /// Lets a `pillion recover` or `pillion restore` that runs beside the waiting node finish its work on the directory.
-async fn until_unlocked(directory: &Path, limit: Duration) -> Result<()> {
+pub(crate) async fn until_unlocked(directory: &Path, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let path = directory.join(".lock");
     let is_locked =

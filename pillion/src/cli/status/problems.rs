@@ -43,7 +43,11 @@ impl Report {
         let mut report = Self { overview, problems: Vec::new(), awaits_restore: false };
         let meta = crate::config::read_text(&process.data_directory.join("meta.properties")).unwrap_or_default();
         let broker = report.overview.as_ref().and_then(|it| it.broker.as_ref());
-        let is_own = broker.is_some_and(|broker| meta.contains(&broker.cluster_id))
+        // An idle sidecar has neither a broker nor parts.
+        let mut listed = report.overview.iter().flat_map(|it| it.problems.iter().flatten());
+        let is_idle = listed.any(|problem| problem.code == codes::SIDECAR_IDLE.name);
+        let is_own = is_idle
+            || broker.is_some_and(|broker| meta.contains(&broker.cluster_id))
             || connectors.iter().any(|it| report.connector(it).is_some())
             || subscriptions.iter().any(|it| report.subscription(it).is_some());
         // A user who may not describe the cluster sees none of its parts.
@@ -53,7 +57,7 @@ impl Report {
         }
         report.problems = report.overview.as_ref().map_or_else(|| stored_losses(&process.data_directory), of_console);
         let empty = if is_own { None } else { empty::reason(&process.data_directory).map(of_empty_directory) };
-        let verdict = if is_hidden { public_verdict(process).await } else { None };
+        let verdict = if is_hidden && !is_idle { public_verdict(process).await } else { None };
         report.awaits_restore = empty.is_some() && verdict.is_some();
         // The empty directory explains the verdict.
         report.problems.extend(empty.or(verdict));

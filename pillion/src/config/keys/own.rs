@@ -62,6 +62,6 @@ pub(super) static PROCESS: Table<()> = Table::new(|| vec![
         "info",
         "the log filter, such as info,pillion_cdc=debug; PILLION_LOG and RUST_LOG take precedence").applied(Change::OnReload),
     Row::checked(SIDECAR_ORDINAL, text("a whole number from 0"), "",
-        "the index of a sidecar's pod in its StatefulSet. In pod 0, a failed start answers probes for 30 seconds before \
-         it exits. In other pods, pillion only answers probes"),
+        "the index of a sidecar's pod in its StatefulSet. If the start fails in pod 0, pillion responds to probes for 30 seconds \
+         before it exits. In other pods, it only responds to probes"),
 ]);

@@ -137,8 +137,38 @@ async fn a_second_replica_starts_its_service_and_takes_nothing_over() -> Result<
     let mut second = project.command("run --data-dir second --set sidecar.ordinal=1").spawn()?;
     project.until_probe_passes("--part service").await?;
     project.until_probe_fails("", "Keep one replica").await?;
+    for command in ["status", "doctor"] {
+        let (_, stdout, stderr) = project.command(command).output().await?;
+        let report = stdout + &stderr;
+        assert!(report.contains("Keep one replica") && !report.contains("problems-hidden"), "{report}");
+    }
     project.send(4..=4).await?;
     second.terminate().await?;
     assert!(!project.path("second").exists());
     project.assert_delivered(&project.run().await?, 4).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_replica_waits_only_for_what_the_database_is_known_to_lack() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "sidecar.ordinal = 1").await?;
+    let mut refused = project.command_as("unknown", "run").spawn()?;
+    project.until_probe_passes("--part service").await?;
+    refused.terminate().await?;
+    let _waiting = project.command("run --set connector.orders.slot.name=added").spawn()?;
+    project.until_probe_fails("--part service", "Only pod 0 creates tables and slots").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_sidecar_does_not_exit_while_a_command_works_on_its_directory() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "sidecar.ordinal = 0\nbackup.restore = 'never'").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let failing = project.command("run --data-dir new-volume").spawn()?;
+    failing.log_with("the start failed").await?;
+    let lock = fs::File::create(project.path("new-volume/.lock"))?;
+    rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
+    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
+    failing.log_with("waits for another process").await?;
+    project.until_probe_passes("--part service").await?;
+    drop(lock);
+    wait_for("the exit", || async { Ok(project.command("health --part service").fail().await.ok()) }).await.map(drop)
 }
