@@ -162,13 +162,13 @@ async fn a_second_replica_waits_only_for_what_the_database_is_known_to_lack() ->
 async fn a_failed_sidecar_does_not_exit_while_a_command_works_on_its_directory() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "sidecar.ordinal = 0\nbackup.restore = 'never'").await?;
     project.stop(project.run_with_history().await?).await?;
-    let failing = project.command("run --data-dir new-volume").spawn()?;
+    let mut failing = project.command("run --data-dir new-volume").spawn()?;
     failing.log_with("the start failed").await?;
     let lock = fs::File::create(project.path("new-volume/.lock"))?;
     rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive)?;
-    tokio::time::sleep(std::time::Duration::from_secs(30)).await;
     failing.log_with("waits for another process").await?;
     project.until_probe_passes("--part service").await?;
     drop(lock);
-    wait_for("the exit", || async { Ok(project.command("health --part service").fail().await.ok()) }).await.map(drop)
+    assert_eq!(failing.ended().await?.code(), Some(1));
+    Ok(())
 }
