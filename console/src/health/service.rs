@@ -118,9 +118,7 @@ pub(super) fn obstacles(watched: &Watched) -> Vec<(String, Sentence)> {
             // Pod 0 has the broker that decides this, and Kubernetes creates a further pod only while pod 0 is ready.
             Verdict::Unknown(_) if is_further_replica => continue,
             Verdict::Unmet(cause) if is_further_replica => {
-                format!(
-                    "{cause}. Only pod 0 creates tables and slots, so scale to one replica, or run `pillion setup --apply`"
-                )
+                format!("{cause}. Only pod 0 creates tables and slots, so scale to one replica")
             }
             Verdict::Unmet(cause) | Verdict::Unknown(cause) => cause,
         };
