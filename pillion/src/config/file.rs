@@ -56,6 +56,9 @@ pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
             _ if !is_unicode && !has_extension("properties") => {
                 return Err(format!("{name} is not UTF-8 text; save it as UTF-8"));
             }
+            Some(Ok(table)) if table.is_empty() && has_extension("json") => {
+                return Err(format!("{name} is empty; export the connector's JSON again, or remove the file"));
+            }
             Some(Ok(table)) => return Ok((Format::Toml(table), text)),
             Some(Err(_))
                 if text.lines().any(|line| line.trim().starts_with("kind:") && line.contains("KafkaConnector")) =>
