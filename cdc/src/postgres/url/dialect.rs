@@ -2,7 +2,7 @@
 
 use super::parameters::{self, Parameters, choose};
 use super::syntax::{self, Pair, Parts};
-use super::{PostgresUrlError, invalid};
+use super::{PostgresUrlError, ignored, invalid};
 use crate::postgres::quoting::printable;
 
 /// The family of a connection string, by its scheme. Prisma uses libpq's scheme and is recognised by its parameters.
@@ -31,19 +31,6 @@ const INTERPRETED: &str = "ssl requiressl sslfactory targetServerType loadBalanc
 /// Prisma's own parameters. Those that [`translate`] does not interpret tune its pool and have no effect here.
 const PRISMA: &str = "schema sslaccept connection_limit pool_timeout socket_timeout pgbouncer statement_cache_size \
     max_connection_lifetime max_idle_connection_lifetime";
-
-/// Tuning of pgJDBC, asyncpg and psycopg, with no effect on the destination or the security of a connection.
-const DRIVER_TUNING: &str = "adaptiveFetch adaptiveFetchMaximum adaptiveFetchMinimum allowEncodingChanges \
-    assumeMinServerVersion autosave binaryTransfer binaryTransferDisable binaryTransferEnable cancelSignalTimeout \
-    characterEncoding charSet cleanupSavepoints databaseMetadataCacheFields databaseMetadataCacheFieldsMiB \
-    defaultRowFetchSize disableColumnSanitiser escapeSyntaxCallMode hostRecheckSeconds logServerErrorDetail \
-    logUnclosedConnections loggerFile loggerLevel maxResultBuffer preferQueryMode prepareThreshold \
-    preparedStatementCacheQueries preparedStatementCacheSizeMiB protocolVersion readOnly readOnlyMode receiveBufferSize \
-    reWriteBatchedInserts sendBufferSize socketTimeout sslResponseTimeout stringtype tcpKeepAlive tcpNoDelay unknownLength \
-    useUnicode async_fallback command_timeout prepare_threshold prepared_statement_cache_size";
-
-/// Labels in Supabase's pooled URLs, which have no effect on a connection.
-const LABELS: &str = "supa";
 
 /// Parameters that decide how a connection is secured or routed, with the alternative to each.
 const UNSUPPORTED: [(&str, &str); 8] = [
@@ -85,12 +72,14 @@ fn lists(names: &str, name: &str) -> bool {
 /// Whether `name` is a parameter of one of the dialects.
 pub(super) fn is_known(name: &str) -> bool {
     ALIASES.iter().chain(&UNSUPPORTED).any(|(known, _)| *known == name)
-        || [INTERPRETED, PRISMA, DRIVER_TUNING, LABELS].iter().any(|names| lists(names, name))
+        || [INTERPRETED, PRISMA].iter().any(|names| lists(names, name))
+        || ignored::contains(name)
 }
 
 pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {
     let Parts { dialect, location, named } = parts;
     let (mut parameters, mut warnings) = (Parameters::default(), Vec::new());
+    let mut ignored_names = Vec::new();
     for (name, value) in location.iter().chain(&named) {
         let name = ALIASES.iter().find(|(alias, _)| alias == name).map_or(name.as_str(), |(_, libpq)| libpq);
         if let Some((_, instead)) = UNSUPPORTED.iter().find(|(unsupported, _)| *unsupported == name) {
@@ -98,6 +87,8 @@ pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {
         }
         match (name, parameters::known(name)) {
             ("sslmode", _) if dialect == Dialect::Jdbc => parameters.set("sslmode", &value.to_ascii_lowercase()),
+            // This is node-postgres's name for encryption without verification.
+            ("sslmode", _) if value == "no-verify" => parameters.set("sslmode", "require"),
             (_, Some(name)) => parameters.set(name, value),
             ("ssl", _) if dialect != Dialect::Jdbc => parameters.set("sslmode", ssl_mode(value)?),
             ("requiressl", _) => parameters.set("sslmode", choose(name, value, &[("1", "require"), ("0", "prefer")])?),
@@ -106,12 +97,19 @@ pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {
                 parameters.set("load_balance_hosts", choose(name, value, &[("true", "random"), ("false", "disable")])?);
             }
             ("loginTimeout", _) => parameters.set_default("connect_timeout", value),
-            ("schema" | "currentSchema", _) if !matches!(value.as_str(), "" | "public") => warnings.push(format!(
+            ("schema" | "currentSchema" | "search_path" | "schema_search_path", _) if !matches!(value.as_str(), "" | "public") => warnings.push(format!(
                 "{name} in the PostgreSQL URL does not select the outbox table; name the schema in table.include.list, as in {}.outbox",
                 printable(value)
             )),
+            _ if ignored::contains(name) => ignored_names.push(name),
             _ => {}
         }
+    }
+    if !ignored_names.is_empty() {
+        warnings.push(format!(
+            "these parameters of the PostgreSQL URL configure another driver or pool, and are ignored: {}",
+            ignored_names.join(", ")
+        ));
     }
     repeated_hosts(dialect, &named, &mut parameters)?;
     jdbc_tls(dialect, &named, &mut parameters)?;

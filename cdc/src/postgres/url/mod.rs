@@ -21,6 +21,7 @@ use parameters::{Environment, Parameters};
 mod dialect;
 mod files;
 mod hosts;
+mod ignored;
 mod parameters;
 mod pasted;
 mod syntax;
@@ -55,7 +56,17 @@ pub struct PostgresUrl {
     password_file: Option<PathBuf>,
     /// The variables and the service that supplied settings, for error messages.
     inherited: Vec<String>,
-    warnings: Vec<String>,
+    warnings: Warnings,
+}
+
+/// Two URLs that differ only in ignored parameters are equal, so their warnings are not compared.
+#[derive(Clone, Eq)]
+struct Warnings(Vec<String>);
+
+impl PartialEq for Warnings {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
 }
 
 /// An address that cannot be used.
@@ -83,7 +94,7 @@ pub enum PostgresUrlError {
 
 /// Logs the warnings that the first connection would log.
 pub fn log_url_warnings(url: &PostgresUrl) {
-    url.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    url.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
 /// The error for an invalid part. `message` must not repeat text that could belong to a password.
@@ -121,7 +132,7 @@ impl PostgresUrl {
             hosts,
             tls,
             password_file,
-            warnings,
+            warnings: Warnings(warnings),
         })
     }
 
@@ -211,7 +222,7 @@ impl PostgresUrl {
 
     /// Settings that are accepted but may not do what their author expects.
     pub(crate) fn warnings(&self) -> &[String] {
-        &self.warnings
+        &self.warnings.0
     }
 
     /// The command-line options for the server (`options`); empty if there are none.
@@ -222,6 +233,11 @@ impl PostgresUrl {
     /// How the connection is encrypted.
     pub(crate) fn tls(&self) -> &TlsSettings {
         &self.tls
+    }
+
+    /// Whether a connection to the first host offers or requires TLS.
+    pub(crate) fn may_use_tls(&self) -> bool {
+        self.tls.mode() != TlsMode::Disable && !self.is_unix_socket()
     }
 
     /// Whether the first host is the folder of a Unix socket, where nothing is encrypted.

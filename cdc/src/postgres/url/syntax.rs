@@ -22,7 +22,8 @@ pub(super) struct Parts {
 }
 
 pub(super) fn split(text: &str) -> Result<Parts, PostgresUrlError> {
-    let text = text.trim_start();
+    // A value that comes from a file or a Kubernetes Secret often ends with a newline.
+    let text = text.trim_start().trim_end_matches(['\r', '\n']);
     let scheme = text.split_once("://").filter(|(scheme, _)| !scheme.contains('='));
     match (scheme, text.strip_prefix("jdbc:postgresql:")) {
         (_, Some(rest)) => match rest.strip_prefix("//") {
@@ -42,6 +43,8 @@ pub(super) fn split(text: &str) -> Result<Parts, PostgresUrlError> {
 fn dialect_of(scheme: &str) -> Result<Dialect, PostgresUrlError> {
     match scheme.split_once('+') {
         None if matches!(scheme, "postgres" | "postgresql") => Ok(Dialect::Libpq),
+        // Django, Laravel and Doctrine name their database backends in the scheme.
+        None if matches!(scheme, "postgis" | "psql" | "pgsql" | "pdo-pgsql") => Ok(Dialect::Libpq),
         Some(("postgres" | "postgresql", _driver)) => Ok(Dialect::SqlAlchemy),
         _ if scheme.starts_with(['"', '\'']) => Err(invalid("it starts with a quotation mark; remove the quotes")),
         _ if scheme.starts_with("prisma") => {

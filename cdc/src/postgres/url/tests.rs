@@ -272,3 +272,32 @@ fn a_placeholder_for_the_password_gets_a_warning() {
         assert_eq!(url.warnings().iter().any(|warning| warning.contains("placeholder")), expected, "{password}");
     }
 }
+
+#[test]
+fn an_applications_url_works_and_its_other_parameters_are_named() {
+    let plain = parse("postgresql://me@db/shop").unwrap();
+    for (text, named) in [
+        ("postgresql://me@db/shop?serverVersion=16&charset=utf8", "serverVersion, charset"),
+        ("postgis://me@db/shop?pool=5&encoding=unicode", "pool, encoding"),
+        ("postgres://me@db/shop?pool_max_conns=10&statement-cache-capacity=0", "pool_max_conns"),
+        ("host=db user=me dbname=shop TimeZone=Asia/Shanghai", "TimeZone"),
+        ("postgres://me@db/shop?search_path=app", "app.outbox"),
+    ] {
+        let url = parse(text).unwrap();
+        assert_eq!(url, plain);
+        assert!(url.warnings().concat().contains(named), "{text}: {:?}", url.warnings());
+    }
+    for name in ["useSSL", "ssl_mode", "SSLMODE", "tls", "role", "pool_ssl"] {
+        assert!(parse(&format!("postgresql://me@db/shop?pool=5&{name}=x")).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn a_trailing_newline_is_dropped() {
+    for text in ["postgresql://me@db/shop", "postgresql://me@db/shop?sslmode=require", "jdbc:postgresql://db/s?user=me"]
+    {
+        for ending in ["\n", "\r\n"] {
+            assert_eq!(parse(&format!("{text}{ending}")).unwrap(), parse(text).unwrap());
+        }
+    }
+}
