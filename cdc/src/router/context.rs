@@ -18,6 +18,8 @@ pub(crate) const CONTEXT_PREFIX: &str = "pillion.context";
 /// The limits of a context, which every record of the transaction repeats.
 const CONTENT_BYTES_MAX: usize = 16 * 1024;
 const ENTRIES_MAX: usize = 32;
+/// Spring's JSON deserializer finds a record's class in these headers. Other names that start with `__` are Debezium's.
+const SPRING_HEADERS: [&str; 3] = ["__TypeId__", "__ContentTypeId__", "__KeyTypeId__"];
 
 /// A context that is ignored, in whole or in part. No message contains any of its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -28,6 +30,8 @@ pub(crate) enum ContextError {
         "the context is ignored because it is not a traceparent, lines of name=value, or a JSON object of strings, numbers and booleans"
     )]
     Malformed,
+    #[error("a member of the context is ignored because it is an object or an array")]
+    NestedMember,
     #[error("the context's traceparent is ignored because it is not a valid W3C traceparent")]
     TraceParent,
     #[error(
@@ -80,13 +84,13 @@ impl Context {
     /// Replaces the context by the valid part of `content`. An earlier context never stays, because it may name another user.
     pub(crate) fn replace(&mut self, content: &[u8]) -> Result<(), ContextError> {
         *self = Context::default();
-        let entries = entries(content)?;
+        let mut outcome = Ok(());
+        let entries = entries(content, |error| outcome = Err(error))?;
         let propagators = Propagators::in_force();
         let as_headers = || entries.iter().map(|(name, value)| (name.as_str(), Some(value.trim_end().as_bytes())));
         self.set(propagators.extract(as_headers()).into_context(), propagators.extract_baggage(as_headers()));
         let has_trace = self.trace.is_some() || TraceContext::from_headers(as_headers()).is_some();
         let has_baggage = Propagators::DEFAULT.extract_baggage(as_headers()).is_some();
-        let mut outcome = Ok(());
         for (name, value) in entries {
             let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
             match name.to_ascii_lowercase().as_str() {
@@ -98,7 +102,11 @@ impl Context {
                 TRACEPARENT | TRACESTATE | BAGGAGE | "b3" => {}
                 other if other.starts_with("x-b3-") => {}
                 other if other.is_empty() || !other.bytes().all(is_legal) => outcome = Err(ContextError::HeaderName),
-                other if other == "id" || other.starts_with("__") || other.starts_with("pillion.") => {
+                other
+                    if other == "id"
+                        || (other.starts_with("__") && !SPRING_HEADERS.contains(&&*name))
+                        || other.starts_with("pillion.") =>
+                {
                     outcome = Err(ContextError::HeaderName)
                 }
                 _ => self.headers.push(Header { key: name.into(), value: Some(value.into()) }),
@@ -127,7 +135,7 @@ fn is_foreign_id(name: &str) -> bool {
 }
 
 /// The names and values in their order. Of a repeated name, the last value counts.
-fn entries(content: &[u8]) -> Result<IndexMap<String, String>, ContextError> {
+fn entries(content: &[u8], report: impl FnOnce(ContextError)) -> Result<IndexMap<String, String>, ContextError> {
     if content.len() > CONTENT_BYTES_MAX {
         return Err(ContextError::TooLarge);
     }
@@ -139,7 +147,10 @@ fn entries(content: &[u8]) -> Result<IndexMap<String, String>, ContextError> {
             Json::Number(_) | Json::Bool(_) => Some((name, value.to_string())),
             _ => None,
         };
-        members.into_iter().filter(|(_, value)| !value.is_null()).map(entry).collect()
+        if members.values().any(|value| value.is_object() || value.is_array()) {
+            report(ContextError::NestedMember);
+        }
+        Some(members.into_iter().filter_map(entry).collect())
     } else if text.contains(['=', ':']) || text.is_empty() {
         java_properties(text).collect()
     } else {

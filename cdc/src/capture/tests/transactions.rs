@@ -55,7 +55,8 @@ fn a_faulty_context_is_reported_and_replaces_the_earlier_one() {
     let many: String = (0..33).map(|number| format!("h{number}=x\n")).collect();
     for (content, error, user) in [
         ("garbage", ContextError::Malformed, None),
-        (r#"{"user": {"name": "bob"}}"#, ContextError::Malformed, None),
+        (r#"{"user": {"name": "bob"}}"#, ContextError::NestedMember, None),
+        (r#"{"roles": ["a"], "user": "bob"}"#, ContextError::NestedMember, Some("bob")),
         (&format!("user={}", "x".repeat(20_000)), ContextError::TooLarge, None),
         (&many, ContextError::TooLarge, None),
         ("traceparent=00-1\nuser=bob", ContextError::TraceParent, Some("bob")),

@@ -48,3 +48,12 @@ fn an_unreadable_part_is_reported_and_a_valid_trace_is_kept() {
         assert_eq!((context.trace.is_some(), reported), (has_trace, expected), "{text:.80}");
     }
 }
+
+#[test]
+fn a_librarys_headers_keep_springs_type_and_survive_a_nested_member() {
+    let mut reported = None;
+    let column = br#"{"__TypeId__": "shop.Placed", "claims": {"a": 1}, "tenant": "t"}"#;
+    let context = Context::of_column(column, |error| reported = Some(error));
+    assert_eq!(context.headers, [header("__TypeId__", "shop.Placed"), header("tenant", "t")]);
+    assert_eq!(reported, Some(ContextError::NestedMember));
+}
