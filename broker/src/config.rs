@@ -267,6 +267,14 @@ impl BrokerConfig {
     }
 }
 
+/// The reason why a broker with these settings would refuse to create a topic with these configs.
+pub fn topic_config_error(
+    config: &BrokerConfig,
+    entries: &std::collections::BTreeMap<String, String>,
+) -> Option<String> {
+    topic::TopicConfig::new(entries, &config.topic_defaults()).err().map(|error| error.to_string())
+}
+
 /// A setting in words, for documentation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SettingDescription {

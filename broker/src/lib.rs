@@ -56,7 +56,7 @@ pub use storage::log::LogError;
 pub mod internal {
     pub use crate::config::authentication::security_settings;
     pub use crate::config::declared_topics::{DeclaredTopic, parse as parse_declared_topics};
-    pub use crate::config::{broker_settings, group_settings, topic_settings};
+    pub use crate::config::{broker_settings, group_settings, topic_config_error, topic_settings};
     pub use crate::metrics::DeletedTopic;
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
@@ -67,7 +67,7 @@ pub mod internal {
         InFlight, Position, aborted_reads, deleted_topics, failed_declarations, in_flight, log_ranges, positions,
     };
     pub use crate::server::observer::visibility::DeniedTopics;
-    pub use crate::server::start::log_start_warnings;
+    pub use crate::server::start::{advertised_address, log_start_warnings};
 
     /// The ledger of lost records in a data directory.
     pub mod losses {

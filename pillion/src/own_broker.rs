@@ -25,12 +25,15 @@ pub(crate) fn local(mut address: SocketAddr) -> SocketAddr {
 
 /// Access with every permission: the internal listener of a secured broker, and otherwise the first listener.
 pub(crate) fn cluster(broker: &RunningBroker) -> Cluster {
-    let plain = SecurityConfig::default();
+    let mut plain = SecurityConfig::default();
     let (address, security) = match broker.internal_access() {
         Some(access) => {
             (access.address(), plain.with_credentials(SaslMechanism::Plain, access.username(), access.password()))
         }
-        None => (address(broker), plain),
+        None => {
+            bypass_advertised_address(broker, &mut plain);
+            (address(broker), plain)
+        }
     };
     Cluster { bootstrap_servers: vec![address.to_string()], security }
 }
@@ -41,7 +44,14 @@ pub(crate) fn direct_to(broker: &RunningBroker, servers: &mut Vec<String>, secur
         Cluster { bootstrap_servers: *servers, security: *security } = cluster(broker);
     } else {
         *servers = vec![address(broker).to_string()];
+        bypass_advertised_address(broker, security);
     }
+}
+
+/// The advertised address may exist only outside this machine, as a container's mapped port does.
+fn bypass_advertised_address(broker: &RunningBroker, security: &mut SecurityConfig) {
+    let advertised = pillion_broker::internal::advertised_address(broker).to_owned();
+    pillion_client::internal::redirect(security, advertised, address(broker).to_string());
 }
 
 /// The settings for a short run of the broker that no client can find.

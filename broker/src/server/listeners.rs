@@ -73,6 +73,11 @@ impl Listeners {
         self.configured().map(|listener| (listener.name.clone(), listener.bound)).collect()
     }
 
+    pub(super) fn first_advertised_address(&self) -> String {
+        let Listener { advertised_host: host, advertised_port: port, .. } = &*self.bound[0].bound.listener;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
     /// Closes the connections that wait to be accepted, so that their clients try another broker.
     pub(super) fn close_waiting_connections(&self) {
         let mut context = Context::from_waker(Waker::noop());

@@ -23,6 +23,7 @@ pub struct Broker;
 /// A broker that serves. Dropping it without [`RunningBroker::shutdown`] ends it too, as an unclean stop.
 pub struct RunningBroker {
     addresses: Vec<(String, SocketAddr)>,
+    advertised_address: String,
     internal_access: Option<InternalAccess>,
     observer: BrokerObserver,
     node: Node,
@@ -122,9 +123,20 @@ impl Broker {
     }
 }
 
+/// The `host:port` that the broker's first listener advertises.
+pub fn advertised_address(broker: &RunningBroker) -> &str {
+    &broker.advertised_address
+}
+
 impl RunningBroker {
     fn new(listeners: Listeners, observer: BrokerObserver, node: Node) -> Self {
-        Self { addresses: listeners.addresses(), internal_access: listeners.internal_access, observer, node }
+        Self {
+            addresses: listeners.addresses(),
+            advertised_address: listeners.first_advertised_address(),
+            internal_access: listeners.internal_access,
+            observer,
+            node,
+        }
     }
 
     /// The broker's replica set, if it was started as a member of one.

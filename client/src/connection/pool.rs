@@ -64,7 +64,7 @@ impl Connector {
     async fn shake_hands(&self, address: Arc<str>) -> Result<Arc<Connection>, ConnectionError> {
         // The token comes first, because a broker limits the time until a connection has authenticated.
         let login = self.login(&address).await?;
-        let resolved = addresses::resolve(&address, self.connect_timeout()).await?;
+        let resolved = addresses::resolve(self.security.destination(&address), self.connect_timeout()).await?;
         let attempts: Vec<_> = resolved.into_iter().map(|one| self.clone().open(address.clone(), one)).collect();
         let (connection, close_unless_ready) = addresses::first_success(&address, attempts).await?;
         if let Some((login, credentials)) = login.zip(self.security.credentials.as_ref()) {

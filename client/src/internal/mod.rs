@@ -11,7 +11,7 @@ pub use crate::consumer::rationing::{
     allow_large_fetches, has_backlog, has_reached_soft_limits, is_decompressing, needs_large_fetch, set_soft_limits,
 };
 pub use crate::producer::partition_of_key;
-pub use crate::security::security_settings;
+pub use crate::security::{redirect, security_settings};
 pub use crate::transaction::epoch::epoch_lag;
 
 /// Whether ACLs may hide topics and groups from a listing. Kafka's protocol does not report that, but normally only a

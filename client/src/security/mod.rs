@@ -121,6 +121,21 @@ pub struct SecurityConfig {
     key_store_password: Option<Secret>,
     trust_store_password: Option<Secret>,
     verifies_host_name: bool,
+    redirect: Option<Redirect>,
+}
+
+/// The address at which this client reaches a broker that advertises another one. Both have the form `host:port`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Redirect {
+    advertised: String,
+    local: String,
+}
+
+/// Makes connections to `advertised` go to `local`. TLS still verifies the advertised name.
+///
+/// It is stored with the credentials because both belong to one listener, and are replaced together.
+pub fn redirect(config: &mut SecurityConfig, advertised: String, local: String) {
+    config.redirect = (advertised != local).then_some(Redirect { advertised, local });
 }
 
 impl Default for SecurityConfig {
@@ -138,6 +153,7 @@ impl Default for SecurityConfig {
             key_store_password: None,
             trust_store_password: None,
             verifies_host_name: false,
+            redirect: None,
         })
     }
 }
@@ -296,7 +312,7 @@ impl SecurityConfig {
                 given.map(|(username, password)| Credentials::Password(Password { mechanism, username, password }))
             }
         };
-        Ok(Security { protocol: self.protocol, tls: tls.transpose()?, credentials })
+        Ok(Security { protocol: self.protocol, tls: tls.transpose()?, credentials, redirect: self.redirect.clone() })
     }
 
     /// [`SecurityConfig::read`], on a blocking thread if it may read files and derive keys.
@@ -339,6 +355,17 @@ pub(crate) struct Security {
     pub(crate) protocol: SecurityProtocol,
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) credentials: Option<Credentials>,
+    redirect: Option<Redirect>,
+}
+
+impl Security {
+    /// The address to connect to for a broker's `address`.
+    pub(crate) fn destination<'a>(&'a self, address: &'a str) -> &'a str {
+        match &self.redirect {
+            Some(redirect) if redirect.advertised == address => &redirect.local,
+            _ => address,
+        }
+    }
 }
 
 /// What a client authenticates with.

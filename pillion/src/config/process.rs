@@ -22,6 +22,7 @@ pub(crate) struct Process {
 
 struct Listener {
     address: String,
+    advertised: Option<String>,
     /// `None` if the configuration has no credentials for it.
     security: Option<SecurityConfig>,
 }
@@ -55,28 +56,48 @@ impl Process {
     /// Points a client without `bootstrap.servers` at the first listener that it can use. Returns false if there is
     /// none, because it lacks credentials.
     pub(crate) fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) -> bool {
-        let Some(first) = self.first_address() else { return true };
-        *servers = vec![first.to_owned()];
+        let Some(first) = self.listeners.first() else { return true };
         if security.protocol() != SecurityConfig::default().protocol() {
+            first.direct(servers, security);
             return true;
         }
-        let usable = self.listeners.iter().find_map(|it| Some((vec![it.address.clone()], it.security.clone()?)));
-        usable.map(|usable| (*servers, *security) = usable).is_some()
+        for listener in &self.listeners {
+            if let Some(credentials) = &listener.security {
+                security.clone_from(credentials);
+                listener.direct(servers, security);
+                return true;
+            }
+        }
+        first.direct(servers, security);
+        false
     }
 }
 
 impl Listener {
+    /// A command in the broker's container may be unable to reach the advertised address.
+    fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+        *servers = vec![self.address.clone()];
+        if let Some(advertised) = &self.advertised {
+            pillion_client::internal::redirect(security, advertised.clone(), self.address.clone());
+        }
+    }
+
     fn of(listener: &ListenerConfig, said: &Said) -> Option<Self> {
         let (_, protocol) = security::protocols(&said.plain).into_iter().find(|(name, _)| *name == listener.name)?;
         let mut address = connectable(&listener.bind)?;
+        let port = address.rsplit_once(':')?.1.parse().ok()?;
+        let advertised = listener.advertised.as_ref().map(|advertised| address::with_port(advertised, port));
         // The certificate is for the advertised name.
-        if let Some(advertised) = listener.advertised.as_ref().filter(|_| protocol.uses_tls()) {
-            address = address::with_port(advertised, address.rsplit_once(':')?.1.parse().ok()?);
+        if protocol.uses_tls()
+            && let Some(advertised) = &advertised
+        {
+            address.clone_from(advertised);
         }
         let given = |key: &str| said.of_broker.get(key).or(said.plain.get(key)).map(|it| it.value.clone());
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         Some(Self {
             address,
+            advertised,
             security: client(protocol, &|key| given(&format!("{prefix}{key}")).or_else(|| given(key))),
         })
     }

@@ -159,6 +159,7 @@ fn partitions(broker: &BrokerState, topic: &CreatableTopic) -> Result<i32, Refus
     let (factor, members) = (topic.replication_factor, member_count(broker) as i16);
     if factor != -1 && !(1..=members).contains(&factor) {
         let nodes = if members == 1 { "one node".to_owned() } else { format!("{members} nodes") };
+        // The connector recognizes a pillion broker by the second sentence.
         let message =
             format!("replication factor {factor} is not possible on {nodes}. Use a replication factor of {members}");
         return Err((ErrorCode::InvalidReplicationFactor, message));
