@@ -71,6 +71,7 @@ pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
     pub use crate::admin::capacity::ServerUsers;
     pub use crate::admin::doctor::activity::{Activity, activity, blocking_row};
+    pub use crate::admin::offline::foreseen_failures;
     pub use crate::admin::prune::retention::{PruneReport, outbox_retention, prune_expired, prune_on_request};
     pub use crate::admin::republish::{republish_row, republishes_older};
     pub use crate::admin::skipped_rows::skipped_rows;
@@ -79,7 +80,9 @@ pub mod internal {
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
     pub use crate::config::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, schedule_table, tolerate_migrations};
-    pub use crate::config::{declare_topic, set_connector_name};
+    pub use crate::config::{
+        allow_fewer_replicas, declare_topic, set_autocreate, set_connector_name, share_publication, topic_configs,
+    };
     pub use crate::connector::renaming::{former_connector, introduce, mark_slot_as_named};
     pub use crate::postgres::log_url_warnings;
     pub use crate::postgres::quoting::shell_word;

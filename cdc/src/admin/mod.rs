@@ -11,6 +11,7 @@ pub(crate) mod health;
 mod holder;
 pub(crate) mod letters;
 pub(crate) mod lookup;
+pub(crate) mod offline;
 pub(crate) mod outbox_only;
 pub(crate) mod probe;
 pub(crate) mod prune;

@@ -380,6 +380,13 @@ impl CaptureOptions {
         })
     }
 
+    /// Whether every Avro schema would have an invalid name. A transform may replace that name.
+    pub(crate) fn has_invalid_avro_prefix(&self) -> bool {
+        self.uses_avro()
+            && self.adjustments()[0].schema_name(self.topic_prefix()).contains('-')
+            && !self.transforms.renames_schemas()
+    }
+
     /// The adjustments of schema names and of field names. With Avro, names are adjusted unless the options say otherwise.
     pub(super) fn adjustments(&self) -> [Adjustment; 2] {
         let default = if self.uses_avro() { Adjustment::Avro } else { Adjustment::None };

@@ -4,7 +4,7 @@
 //! present, in which the relation may have been renamed, detached or dropped. Where the evidence does not decide, the
 //! result is [`Membership::Unknown`], and the row is not skipped silently.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Catalog, Selector, Source};
@@ -70,11 +70,35 @@ pub(crate) struct Tracker {
     selector: Selector,
     roots: BTreeSet<u32>,
     descendants: BTreeSet<u32>,
+    published: BTreeMap<String, PublishedTable>,
+}
+
+/// An outbox table as it was last seen in the publication.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PublishedTable {
+    pub(crate) oid: u32,
+    /// Whether it had a row filter or a column list.
+    pub(crate) is_restricted: bool,
 }
 
 impl Tracker {
     pub(crate) fn new(entries: &[TableName]) -> Tracker {
-        Tracker { selector: Selector::new(entries), roots: BTreeSet::new(), descendants: BTreeSet::new() }
+        Tracker {
+            selector: Selector::new(entries),
+            roots: BTreeSet::new(),
+            descendants: BTreeSet::new(),
+            published: BTreeMap::new(),
+        }
+    }
+
+    /// The last table that was published under this name.
+    pub(crate) fn last_published(&self, name: &TableName) -> Option<PublishedTable> {
+        self.published.get(&name.to_string()).copied()
+    }
+
+    /// Whether it has seen any outbox table in the publication.
+    pub(crate) fn has_seen_published(&self) -> bool {
+        !self.published.is_empty()
     }
 
     /// Reads the catalogs again.
@@ -83,8 +107,14 @@ impl Tracker {
         if self.roots.len() + self.descendants.len() > REMEMBERED_MAX {
             self.roots.clear();
             self.descendants.clear();
+            self.published.clear();
         }
         for table in &catalog.tables {
+            if let Some(published) = &table.root().published {
+                let is_restricted = published.filter.is_some() || published.columns.is_some();
+                self.published
+                    .insert(table.name().to_string(), PublishedTable { oid: table.root().oid, is_restricted });
+            }
             self.roots.insert(table.root().oid);
             self.descendants.extend(table.members[1..].iter().map(|member| member.oid));
         }

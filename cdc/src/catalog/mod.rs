@@ -30,8 +30,8 @@ pub(crate) use captured::{CapturedTable, CapturedTables, Lookup, RelationQuery, 
 pub(crate) use columns::{Attribute, builtin_type_id};
 pub(crate) use details::{ColumnDetails, Identity, TableDetails, UniqueIndex};
 pub(crate) use lookup::TableTracker;
-pub(crate) use membership::{Candidate, Membership, Tracker, until_visible};
-pub(crate) use publication::{PUBLICATION_CHANGE, Publication, Published};
+pub(crate) use membership::{Candidate, Membership, PublishedTable, Tracker, until_visible};
+pub(crate) use publication::{PUBLICATION_CHANGE, Publication, Published, other_publications};
 pub(crate) use selector::{Selector, compile_pattern, is_named};
 pub(crate) use storage::{Storage, StoredRelation};
 pub(crate) use table_set::TableSet;

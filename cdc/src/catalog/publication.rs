@@ -152,3 +152,19 @@ async fn listed(
     };
     client.query(&query, &[&publication, &oids]).await?.iter().map(entry).collect()
 }
+
+/// The names of the first few publications other than `own` that cover one of these relations.
+pub(crate) async fn other_publications(
+    client: &Client,
+    own: &str,
+    relations: &[u32],
+) -> Result<Vec<String>, ControlError> {
+    // `pg_depend` has both a publication's tables and its schemas, in every version.
+    let query = "select array(select pubname::text from pg_publication p where pubname <> $1 and exists (
+        select from pg_class c where c.oid = any($2::oid[]) and (puballtables or exists (
+            select from pg_depend entry join pg_depend target using (classid, objid)
+            where entry.refclassid = p.tableoid and entry.refobjid = p.oid and target.refobjid in (c.oid, c.relnamespace))))
+        order by 1 limit 10)";
+    let oids = array(relations.iter().copied());
+    Ok(client.query_one(query, &[&own, &oids]).await?.try_get(0)?)
+}

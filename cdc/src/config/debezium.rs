@@ -15,7 +15,7 @@ pub struct DebeziumOutbox {
     pub topic_prefix: Option<String>,
     /// `publication.autocreate.mode`.
     pub autocreate: Autocreate,
-    /// Type modes and column lists, which must not affect a column that the router reads.
+    /// Type modes and column lists. Those that the router does not apply must not affect a column that it reads.
     pub column_options: Vec<(&'static str, String)>,
 }
 
@@ -33,11 +33,27 @@ pub enum Autocreate {
     Disabled,
 }
 
+impl Autocreate {
+    pub(crate) fn adds_tables(self) -> bool {
+        matches!(self, Self::AllTables | Self::Filtered)
+    }
+}
+
 impl DebeziumOutbox {
     /// Marks the connector as one that a Debezium file describes.
     pub fn apply_to(self, config: &mut ConnectorConfig) {
         config.kafka.debezium = Some(self);
     }
+}
+
+/// Gives a table connector the `publication.autocreate.mode` of its Debezium file.
+pub fn set_autocreate(config: &mut ConnectorConfig, mode: Autocreate) {
+    config.kafka.table_autocreate = Some(mode);
+}
+
+/// Records that a connector of the other kind reads the same publication, so that a new one must serve both.
+pub fn share_publication(config: &mut ConnectorConfig) {
+    config.kafka.shares_publication = true;
 }
 
 /// Whether the connector has a [`DebeziumOutbox`].
@@ -86,6 +102,7 @@ impl ConnectorConfig {
         router.format = RecordFormat {
             key: self.kafka.key_converter,
             value: self.kafka.value_converter,
+            types: self.combined_column_options().types.for_router(),
             schema_prefix: prefix.unwrap_or("pillion").to_owned(),
             is_key_optional: options.event_key == defaults.event_key && !self.is_given("table.field.event.key"),
             is_type_optional: options.event_type == defaults.event_type && !self.is_given("table.field.event.type"),
@@ -114,6 +131,16 @@ impl ConnectorConfig {
             options.set(key, value)?.ok()?;
             Some((*key, options))
         })
+    }
+
+    /// All of [`DebeziumOutbox::column_options`] together.
+    pub(crate) fn combined_column_options(&self) -> CaptureOptions {
+        let mut options = CaptureOptions::default();
+        for (key, value) in self.kafka.debezium.iter().flat_map(|file| &file.column_options) {
+            // The values were checked when the file was read.
+            let _ = options.set(key, value);
+        }
+        options
     }
 
     fn is_given(&self, key: &str) -> bool {

@@ -7,7 +7,7 @@ use pillion_settings::Kind::{Int, Long};
 use pillion_settings::{Parser, Setting, Table, choice, choice_in_any_case, field, text};
 
 use super::ConfigError;
-use super::debezium::{CONVERTERS, DebeziumOutbox};
+use super::debezium::{Autocreate, CONVERTERS, DebeziumOutbox};
 use super::rows::{bytes, within};
 use super::schedule::ScheduleOptions;
 use crate::postgres::Leadership;
@@ -33,6 +33,10 @@ pub struct KafkaOptions {
     pub(crate) key_converter: Converter,
     pub(crate) value_converter: Converter,
     pub(crate) debezium: Option<DebeziumOutbox>,
+    /// `publication.autocreate.mode` in the Debezium file of a table connector.
+    pub(crate) table_autocreate: Option<Autocreate>,
+    /// Whether an outbox and a table connector both read the publication.
+    pub(crate) shares_publication: bool,
     pub(crate) compression: Compression,
     /// Set while the connector runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
@@ -136,6 +140,8 @@ impl Default for KafkaOptions {
             key_converter: Converter::default(),
             value_converter: Converter::default(),
             debezium: None,
+            table_autocreate: None,
+            shares_publication: false,
             progress_topic_prefix: String::new(),
             max_request_size: None,
             transaction_timeout: Duration::ZERO,

@@ -23,13 +23,15 @@ mod tables;
 mod tests;
 mod topic_creation;
 
-pub use debezium::{Autocreate, DebeziumOutbox, is_from_debezium, unknown_converters};
+pub use debezium::{
+    Autocreate, DebeziumOutbox, is_from_debezium, set_autocreate, share_publication, unknown_converters,
+};
 pub use kafka::{KafkaOptions, declare_topic, set_connector_name, tolerate_migrations};
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
 pub use schedule::schedule_table;
 pub use source::{SnapshotMode, SourceMode, SourceOptions};
-pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings};
+pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings, allow_fewer_replicas, topic_configs};
 
 /// What is promised about a row that was sent when something failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -77,6 +77,18 @@ struct Group {
 pub struct TopicCreation {
     order: Vec<String>,
     groups: BTreeMap<String, Group>,
+    /// See [`allow_fewer_replicas`].
+    pub(crate) allows_fewer_replicas: bool,
+}
+
+/// Lets a pillion broker with fewer members than the replication factor create the topics with one replica on each member.
+pub fn allow_fewer_replicas(creation: &mut TopicCreation) {
+    creation.allows_fewer_replicas = true;
+}
+
+/// The name and the topic configs of each group.
+pub fn topic_configs(creation: &TopicCreation) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
+    creation.groups.iter().map(|(name, group)| (name.as_str(), &group.configs))
 }
 
 /// What a topic is made with.

@@ -44,7 +44,7 @@ pub(crate) fn start_position(
     })
 }
 
-/// The contradiction that would have failed this start without `adopt.slot` and `accept.timeline`.
+/// The contradiction that would have failed this start without `adopt.slot`, `accept.timeline` and `slot.start.lsn`.
 pub(crate) fn accepted_gap(
     config: &ConnectorConfig,
     server: &ServerIdentity,
@@ -52,6 +52,14 @@ pub(crate) fn accepted_gap(
     progress: Option<&Progress>,
     other_system: Option<&str>,
 ) -> Option<String> {
+    if let Some(offset) = config.slot_start_lsn
+        && progress.is_none()
+        && offset < server.slot.confirmed
+        && config.status.source().had_other_consumer()
+    {
+        let confirmed = server.slot.confirmed;
+        return Some(format!("another client consumed the changes between slot.start.lsn ({offset}) and {confirmed}"));
+    }
     // `pillion dev` adopts the slot of a recreated database by itself, and republishes its rows.
     if choices(config) == Choices::default() || config.kafka.tolerates_missing_columns {
         return None;

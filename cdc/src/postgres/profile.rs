@@ -61,6 +61,9 @@ pub(crate) const PRUNE: Profile = Profile { lock: Some(2000), settings: &["timez
 pub(crate) const ALTER_TABLE: Profile = Profile { lock: Some(800), ..BASE };
 pub(crate) const DROP_PARTITION: Profile = Profile { lock: Some(500), settings: &[ALL_ROWS], ..BASE };
 pub(crate) const ALTER_PUBLICATION: Profile = Profile { lock: Some(200), ..BASE };
+/// The service's writes wait for this transaction, and each of its statements must see all rows.
+pub(crate) const REPUBLISH_TABLE: Profile =
+    Profile { statement: Some(10_000), idle: Some(10_000), is_read_committed: true, ..ALTER_TABLE };
 /// A lost client must not keep the row locked. The isolation level shows the receipt of a concurrent replay.
 pub(crate) const REPLAY: Profile = Profile { idle: Some(60_000), is_read_committed: true, ..BASE };
 /// It bounds how long a lock is awaited or held, also if the client stalls.

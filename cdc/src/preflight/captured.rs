@@ -233,7 +233,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
     let (name, options) = (&config.publication, &config.capture);
     let Some(publication) = &tables.catalog.publication else {
         let message = format!(
-            "publication {name} does not exist. Run `pillion cdc init --apply`, or correct publication.name. If it was dropped, the changes since then are missing from the stream: drop the slot and its backup copies, which `pillion doctor` lists. Then {RECOVERY}"
+            "publication {name} does not exist. Run `pillion cdc init --apply`, unless the slot has been read with another publication; in that case set publication.name to that one. If it was dropped, the changes since then are missing from the stream: drop the slot and its backup copies, which `pillion doctor` lists. Then {RECOVERY}"
         );
         return Some(Problem::of_connector(Check::Publication, Scope::Missing, message));
     };
@@ -245,7 +245,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
     ];
     let missing: Vec<&str> = operations.iter().filter(|(_, is_covered)| !is_covered).map(|(name, _)| *name).collect();
     let message = format!(
-        "publication {name} does not publish {}. If it is an outbox's, set publication.name to another name. Otherwise list them in skipped.operations, or give each of its tables a replica identity and run `ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')`. Then run `pillion cdc resync`",
+        "publication {name} does not publish {}. If it is an outbox's and this connector has no slot yet, set publication.name to another name. Otherwise list them in skipped.operations, or give each of its tables a replica identity and run `ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')`. Then run `pillion cdc resync`",
         missing.join(", "),
         identifier(name)
     );

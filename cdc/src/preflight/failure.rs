@@ -29,7 +29,7 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist. Run `pillion outbox init`, or `pillion setup --apply` in a project, or correct publication.name. Rows committed without the publication may be missing from the stream. Once it exists, a connector with on.gap=recover publishes them by itself; otherwise, publish them with `pillion outbox republish --from TIME`"
+        "publication {name} does not exist. Run `pillion outbox init`, or `pillion setup --apply` in a project, unless the slot has been read with another publication. In that case set publication.name to that one, because a new one cannot deliver the changes that wait in the slot"
     )]
     NoPublication {
         /// Its name.

@@ -21,7 +21,9 @@ pub(crate) use failover::{Synchronous, synchronous_standby};
 pub use failure::{Check, CheckFailure};
 pub(crate) use publication::check as published;
 pub(crate) use server::check as server;
-pub(crate) use slot::{SlotState, creation_note, holder, slot_holder, slot_made_at, slot_state, until_slot_is_free};
+pub(crate) use slot::{
+    SlotState, creation_note, foreign_holder, holder, slot_holder, slot_made_at, slot_state, until_slot_is_free,
+};
 
 /// Connects and checks everything; the list is empty when the connector can start.
 ///

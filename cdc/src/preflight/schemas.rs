@@ -13,6 +13,7 @@ use crate::router::value::is_text;
 use crate::router::{TableLayout, Target};
 
 const DECIMAL_MODE: &str = "decimal.handling.mode";
+const TIME_MODE: &str = "time.precision.mode";
 
 /// Completes a layout if a converter writes schemas, which have each column's nullability and default.
 pub(crate) async fn with_schemas(
@@ -22,10 +23,10 @@ pub(crate) async fn with_schemas(
     mut layout: TableLayout,
 ) -> Result<TableLayout, ControlError> {
     if config.writes_schemas() {
-        let (table, options) = (Described::load(client, config, relation).await?, written_options(config));
+        let (table, options) = (Described::load(client, config, relation).await?, config.combined_column_options());
         for column in &relation.columns {
             let mut schema = table.schema(column, &options);
-            if is_unsupported(column, &schema) {
+            if is_unsupported(column, &schema, &options) {
                 schema = Schema { is_optional: schema.is_optional, ..Schema::new(Kind::String) };
             }
             layout.schemas.push(String::from_utf8_lossy(&schema_text(&schema, DecimalFormat::Base64)).into_owned());
@@ -43,7 +44,7 @@ pub(crate) async fn differences(
     let (router, placements, mut failures) = (&config.router, config.router.placements(), Vec::new());
     let key = config.kafka.key_converter.is_json.then_some("key.converter");
     let value = config.kafka.value_converter.is_json.then_some("value.converter");
-    let (options, written) = (Vec::from_iter(config.column_options()), written_options(config));
+    let (options, written) = (Vec::from_iter(config.column_options()), config.combined_column_options());
     if key.or(value).is_none() && options.is_empty() {
         return Ok(failures);
     }
@@ -64,13 +65,18 @@ pub(crate) async fn differences(
             };
             let schema = |options| table.schema(&attribute.column, options);
             if let Some(converter) = converter
-                && is_unsupported(&attribute.column, &schema(&written))
+                && is_unsupported(&attribute.column, &schema(&written), &written)
             {
                 fail(converter, "a type that pillion writes as Debezium does (docs/debezium.md#column-types)");
             }
             for (option, applied) in &options {
                 let is_text = *option == DECIMAL_MODE && schema(applied).kind == Kind::String;
-                if applied.omits(outbox.name(), name) || (!is_text && schema(applied) != schema(&config.capture)) {
+                // A topic's name uses PostgreSQL's text, and StringConverter prints a timestamp in the JVM's time zone.
+                let is_plain = converter.is_none() && [&router.event_key, &router.event_payload].contains(&name);
+                let is_exception = *name == router.route_by || (is_plain && *option == TIME_MODE);
+                let is_applied =
+                    is_text || (applied.types.for_router().changes(attribute.column.type_id) && !is_exception);
+                if applied.omits(outbox.name(), name) || (!is_applied && schema(applied) != schema(&config.capture)) {
                     fail(
                         option,
                         "a change to it that pillion does not make. Remove that key once consumers accept the column's default form",
@@ -82,13 +88,8 @@ pub(crate) async fn differences(
     Ok(failures)
 }
 
-/// The router writes decimals as text, which is Debezium's form under `decimal.handling.mode=string`.
-fn written_options(config: &ConnectorConfig) -> CaptureOptions {
-    config.column_options().find(|(key, _)| *key == DECIMAL_MODE).unwrap_or_default().1
-}
-
-fn is_unsupported(column: &Column, schema: &Schema) -> bool {
-    is_text(column.type_id) && schema.kind != Kind::String
+fn is_unsupported(column: &Column, schema: &Schema, options: &CaptureOptions) -> bool {
+    is_text(column.type_id) && !options.types.for_router().changes(column.type_id) && schema.kind != Kind::String
 }
 
 struct Described {

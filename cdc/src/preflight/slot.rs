@@ -180,3 +180,15 @@ pub(crate) async fn holder(client: &Client, slot: &str) -> Result<Option<String>
     let row = client.query_opt(query, &[&slot]).await?;
     Ok(row.map(|row| row.try_get(0)).transpose()?)
 }
+
+/// The client that streams from the slot, if it is not a pillion connector. Every role can see a session's name.
+pub(crate) async fn foreign_holder(client: &Client, slot: &str) -> Result<Option<String>, ControlError> {
+    let query = "select from pg_replication_slots join pg_stat_replication on pid = active_pid
+        where slot_name = $1 and not starts_with(application_name, 'pillion ')";
+    if client.query_opt(query, &[&slot]).await?.is_none() {
+        return Ok(None);
+    }
+    Ok(holder(client, slot)
+        .await?
+        .map(|holder| format!("slot {slot} is in use by {}, which is not pillion", holder.trim())))
+}

@@ -84,7 +84,7 @@ pub enum StartError {
     },
     /// Another database altogether.
     #[error(
-        "a slot with this name was published from database system {was}, but the server is system {is}. If this server replaced the other one (an upgrade or a restored dump), run `pillion recover`. If the two databases are unrelated, give each its own slot.name, or start once with --accept-timeline or accept.timeline=true to resume from the slot's position {confirmed}"
+        "a slot with this name was published from database system {was}, but the server is system {is}. If this server replaced the other one (an upgrade or a restored dump), run `pillion recover`. If a development database was reset, delete the broker's data too. If the two databases are unrelated, give each its own slot.name, or start once with --accept-timeline or accept.timeline=true to resume from the slot's position {confirmed}"
     )]
     System {
         /// The progress record's.
@@ -114,7 +114,7 @@ impl StartError {
             ),
             StartError::System { was, is, .. } => (
                 format!(
-                    "a slot with this name was published from database system {was}, but the server is system {is}. If the two are unrelated, give each its own slot.name. If this server replaced the other one, the other's unpublished changes are lost"
+                    "a slot with this name was published from database system {was}, but the server is system {is}. If a development database was reset, delete the broker's data too. If the two are unrelated, give each its own slot.name. If this server replaced the other one, the other's unpublished changes are lost"
                 ),
                 "--accept-timeline (accept.timeline=true)",
             ),

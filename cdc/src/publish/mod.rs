@@ -20,7 +20,7 @@ use thiserror::Error;
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 
-pub(crate) use kafka::{KafkaCluster, authorship, inspection, predecessor, progress_topic};
+pub(crate) use kafka::{KafkaCluster, authorship, creation::create_topic, inspection, predecessor, progress_topic};
 
 /// Where a record was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

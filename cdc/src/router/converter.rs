@@ -9,7 +9,7 @@ use super::fields::{Fields, cell};
 use super::layout::{Position, TableLayout};
 use super::placement::Target;
 use super::record::push_json;
-use super::value::{Value, ValueKind};
+use super::value::{TypeModes, Value, ValueKind};
 use super::{Router, expand, json};
 
 /// The form of keys or of values.
@@ -31,6 +31,7 @@ impl Converter {
 pub(crate) struct RecordFormat {
     pub(crate) key: Converter,
     pub(crate) value: Converter,
+    pub(crate) types: TypeModes,
     /// Debezium's `topic.prefix`, which starts the name of an envelope's schema.
     pub(crate) schema_prefix: String,
     pub(crate) is_key_optional: bool,

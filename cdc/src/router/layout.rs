@@ -68,7 +68,7 @@ impl TableLayout {
         let find = |column: &str| {
             let index = relation.columns.iter().position(|candidate| candidate.name == column)?;
             let found = &relation.columns[index];
-            Some(Position { index, kind: ValueKind::of_type(found.type_id, found.type_modifier) })
+            Some(Position { index, kind: format.types.kind_of(found.type_id, found.type_modifier) })
         };
         let need = |column: &str, option: &'static str| {
             find(column).ok_or_else(|| LayoutError { table: table.clone(), column: column.to_owned(), option })

@@ -7,7 +7,7 @@ use super::error::RouteError;
 use super::event::{Header, OutboxEvent};
 use super::fields::{Fields, PlacedValue};
 use super::placement::Target;
-use super::value::{Value, ValueKind};
+use super::value::{BinaryMode, Value, ValueKind};
 use super::{Router, converter, expand, json, timestamp};
 
 /// An envelope up to its payload.
@@ -124,7 +124,12 @@ pub(super) fn push_json(value: Option<Value<'_>>, json: &mut String) -> Result<(
 /// Whether Debezium takes a payload for empty: text that is blank in the sense of Java's `String.trim`. Neither an
 /// empty bytea (`\x`) nor JSON's `{}`, `[]` or `null` is.
 fn is_empty(payload: Value<'_>) -> bool {
-    payload.kind == ValueKind::Text && payload.text.iter().all(|byte| *byte <= b' ')
+    match payload.kind {
+        ValueKind::Text => payload.text.iter().all(|byte| *byte <= b' '),
+        // The other modes turn it into text first.
+        ValueKind::Bytea(mode) => mode != BinaryMode::Bytes && payload.text.as_ref() == b"\\x",
+        _ => false,
+    }
 }
 
 fn partition_number(value: Value<'_>) -> Result<i32, RouteError> {

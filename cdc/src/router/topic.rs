@@ -88,6 +88,11 @@ impl TopicRoute {
         Ok(TopicRoute { regexes, replacement, remembered: Mutex::default() })
     }
 
+    /// Whether the replacement gives an invalid name whatever its groups contain.
+    pub(crate) fn has_illegal_replacement(&self) -> bool {
+        !is_legal(&self.expand(|_| "a"))
+    }
+
     /// The topic for `value`.
     ///
     /// # Errors

@@ -13,13 +13,64 @@
 //! | real, double precision | as Java prints it | same | number, `"NaN"` |
 //! | integers | digits | same | number |
 //! | all others, arrays and numeric among them | Postgres' text | same | string |
+//!
+//! A Debezium file can choose other forms with its [`TypeModes`].
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use bytes::Bytes;
 
 use super::error::RouteError;
 use super::{json, timestamp};
+
+/// `binary.handling.mode`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum BinaryMode {
+    #[default]
+    Bytes,
+    Base64,
+    Base64UrlSafe,
+    Hex,
+}
+
+impl BinaryMode {
+    /// Converts PostgreSQL's text of a `bytea`. Returns `None` if it is malformed.
+    fn encode(self, text: &Bytes) -> Option<Printed> {
+        Some(match self {
+            Self::Bytes => Printed::Binary(bytea(text)?),
+            Self::Base64 => Printed::Text(STANDARD.encode(bytea(text)?).into()),
+            Self::Base64UrlSafe => Printed::Text(URL_SAFE.encode(bytea(text)?).into()),
+            Self::Hex => Printed::Text(text.slice_ref(text.strip_prefix(b"\\x")?)),
+        })
+    }
+}
+
+/// Debezium's type modes that the router applies.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TypeModes {
+    pub(crate) binary: BinaryMode,
+    /// `decimal.handling.mode=double`.
+    pub(crate) has_double_decimals: bool,
+    /// `time.precision.mode=connect`.
+    pub(crate) has_connect_timestamps: bool,
+}
+
+impl TypeModes {
+    /// Whether they give this type another form than its default one.
+    pub(crate) fn changes(self, type_id: u32) -> bool {
+        self.kind_of(type_id, -1) != ValueKind::of_type(type_id, -1)
+    }
+
+    pub(super) fn kind_of(self, type_id: u32, modifier: i32) -> ValueKind {
+        const NUMERIC: u32 = 1700;
+        match ValueKind::of_type(type_id, modifier) {
+            ValueKind::Bytea(_) => ValueKind::Bytea(self.binary),
+            ValueKind::Timestamp { .. } if self.has_connect_timestamps => ValueKind::ConnectTimestamp,
+            _ if type_id == NUMERIC && self.has_double_decimals => ValueKind::Double,
+            kind => kind,
+        }
+    }
+}
 
 /// What a value's text means, where it matters for the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +86,9 @@ pub(super) enum ValueKind {
     /// `double precision`.
     Double,
     /// `\x` and hexadecimal digits.
-    Bytea,
+    Bytea(BinaryMode),
+    /// `timestamp without time zone` as Kafka Connect's `Timestamp`: milliseconds in JSON, and ISO 8601 in a header.
+    ConnectTimestamp,
     /// `timestamp without time zone`, and whether three digits of the second or fewer are kept.
     Timestamp { is_millis: bool },
     /// `timestamp with time zone`.
@@ -52,7 +105,7 @@ impl ValueKind {
         let is_millis = (0..=3).contains(&modifier);
         match type_id {
             16 => ValueKind::Boolean,
-            17 => ValueKind::Bytea,
+            17 => ValueKind::Bytea(BinaryMode::Bytes),
             20 | 21 | 23 => ValueKind::Number,
             700 => ValueKind::Float,
             701 => ValueKind::Double,
@@ -90,6 +143,13 @@ impl Value<'_> {
 
     /// As it stands in a header.
     pub(super) fn header(self) -> Result<Bytes, RouteError> {
+        if self.kind == ValueKind::ConnectTimestamp
+            && let Some(micros) = timestamp::unix_micros(self.utf8("header column")?)
+        {
+            let precise = timestamp::iso_text(micros);
+            let to_milliseconds = &precise[..precise.len() - "000Z".len()];
+            return Ok(format!("{to_milliseconds}Z").into());
+        }
         Ok(match self.printed()? {
             Printed::Plain(bytes) | Printed::Text(bytes) => bytes,
             Printed::Binary(bytes) => STANDARD.encode(bytes).into(),
@@ -122,7 +182,10 @@ impl Value<'_> {
                 let text: &[u8] = if self.text.as_ref() == b"t" { b"true" } else { b"false" };
                 Some(Printed::Plain(Bytes::from_static(text)))
             }
-            ValueKind::Bytea => Some(Printed::Binary(bytea(self.text).ok_or(RouteError::Bytea)?)),
+            ValueKind::Bytea(mode) => Some(mode.encode(self.text).ok_or(RouteError::Bytea)?),
+            ValueKind::ConnectTimestamp => {
+                number(text().and_then(timestamp::unix_micros).map(|micros| millis(true, micros)))
+            }
             ValueKind::Float => text().and_then(|text| text.parse().ok()).map(|number: f32| {
                 let text = json::float_text(number).into();
                 if number.is_finite() { Printed::Plain(text) } else { Printed::Text(text) }

@@ -1,7 +1,7 @@
 //! Sets a database up for a table connector: publication, slot and role. It never creates or alters a table, and changes
 //! an existing publication only by adding tables.
 
-use super::{Setup, run_each, slot, statements};
+use super::{Setup, publication, run_each, slot, statements};
 use crate::catalog::{OutboxTable, Source, TableSet, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::ALTER_PUBLICATION;
@@ -37,8 +37,9 @@ impl<'a> Plan<'a> {
             where oid in (select unnest($1::oid[])) and not pg_has_role(relowner, 'USAGE'))";
         let others: Vec<u32> =
             client.query_one(query, &[&array(matched.map(|table| table.root().oid))]).await?.try_get(0)?;
+        let refusals = Vec::from_iter(publication::refusal(client, config, &tables.catalog).await?);
         let (unowned, tables) = suitable.partition(|table| others.contains(&table.root().oid));
-        let mut plan = Plan { tables, unowned, refusals: Vec::new(), warnings: Vec::new() };
+        let mut plan = Plan { tables, unowned, refusals, warnings: Vec::new() };
         let is_first_start = captured::is_first_start(client, config).await?;
         for problem in problems {
             match problem.left_out() {
@@ -63,7 +64,7 @@ pub(super) fn statements_before_slot(
 ) -> Vec<String> {
     let mut sql = Vec::new();
     if tables.catalog.publication.is_none() {
-        sql.push(statements::create_capture_publication(&config.publication));
+        sql.push(super::service::empty_publication(config));
     }
     let unpublished = chosen.iter().filter(|table| !table.is_published());
     sql.extend(unpublished.map(|table| statements::add_only(&config.publication, table.name())));

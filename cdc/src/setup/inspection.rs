@@ -1,7 +1,7 @@
 //! Checks, before `outbox init` changes anything, that the server and the role allow every step.
 
 use super::scheduled::{self, ScheduleError};
-use super::{Plan, Setup, capture, statements};
+use super::{Plan, Setup, capture, publication, statements};
 use crate::catalog::{Catalog, TableSet};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::quoting::identifier;
@@ -16,7 +16,7 @@ pub struct SetupInspection {
     pub objects: Vec<(String, bool)>,
     /// The reasons why it would fail, each with its fix.
     pub problems: Vec<String>,
-    /// With `capture=tables`: the reasons why the tables must not be published as they are, each with its fix.
+    /// The reasons why the tables must not be published as they are, each with its fix.
     pub refusals: Vec<String>,
     /// With `capture=tables`: the statements that create what is missing, to be run one by one in one session. There are
     /// none if a table is refused.
@@ -63,6 +63,7 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
         }
     }
     if !setup.is_polled {
+        inspector.found.refusals.extend(publication::refusal(client, config, &catalog).await?);
         inspector.publication(&catalog, &config.publication).await?;
         let has_slot = slot_state(&control, &config.slot).await?.is_some();
         if has_slot || config.source_options.snapshot == SnapshotMode::Never {

@@ -7,6 +7,7 @@
 mod capture;
 mod inspection;
 pub(crate) mod partitions;
+pub(crate) mod publication;
 pub(crate) mod scheduled;
 pub(crate) mod service;
 mod slot;
@@ -178,9 +179,10 @@ pub(crate) async fn auto_init(
     let (route, payload) = (&config.router.route_by, &config.router.event_payload);
     let row =
         control.client().query_one(query, &[&config.slot, &unpublished, &is_missing, &own, route, payload]).await?;
-    if row.try_get(0)? {
+    if row.try_get(0)? || publication::refusal(control.client(), config, &catalog).await?.is_some() {
         Ok(())
     } else {
+        publication::create_if_shared(control, config).await?;
         apply_to(control, &config.source(), &Setup::default(), catalog, with_slot).await?;
         scheduled::auto_init(config).await
     }

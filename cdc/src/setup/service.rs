@@ -1,6 +1,6 @@
 //! Setup that leaves a step to others: the table to the service's migrations, and a snapshot's slot to the connector.
 
-use super::{Setup, apply_to, run_each, slot, statements};
+use super::{Setup, apply_to, publication, run_each, slot, statements};
 use crate::catalog::Catalog;
 use crate::config::{Autocreate, ConnectorConfig, SnapshotMode};
 use crate::postgres::quoting::array;
@@ -21,10 +21,19 @@ pub struct Readiness {
 
 /// The statements of [`apply_outbox`].
 pub fn outbox_statements(config: &ConnectorConfig, setup: &Setup) -> Vec<String> {
-    match config.source_options.snapshot {
+    let mut sql = match config.source_options.snapshot {
         SnapshotMode::Never => super::init_statements(&config.source(), setup),
         SnapshotMode::Initial => super::statements_before_slot(&config.source(), setup, &[]),
+    };
+    let usual = statements::create_publication(&config.publication);
+    if let Some(statement) = sql.iter_mut().find(|statement| **statement == usual) {
+        if let Some(shared) = publication::shared_statement(config) {
+            *statement = shared;
+        } else if config.kafka.debezium.is_some() {
+            *statement = statements::create_publication_before_slot(&config.source());
+        }
     }
+    sql
 }
 
 /// As [`apply`](super::apply), but without the slot if the connector creates that together with its snapshot.
@@ -36,6 +45,9 @@ pub async fn apply_outbox(config: &ConnectorConfig, setup: &Setup) -> Result<(),
     let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
     let with_slot = config.source_options.snapshot == SnapshotMode::Never
         || preflight::slot_state(&control, &config.slot).await?.is_some();
+    if !setup.is_polled {
+        publication::create_if_shared(&control, config).await?;
+    }
     apply_to(&control, &config.source(), setup, catalog, with_slot && !setup.is_polled).await
 }
 
@@ -71,9 +83,10 @@ pub(crate) async fn publish(
         _ if mode == Autocreate::Disabled => return Ok(false),
         // A slot cannot decode the changes that precede its publication.
         None if has_slot => return Ok(false),
+        None if let Some(shared) = publication::shared_statement(config) => sql.push(shared),
         None if mode == Autocreate::AllTables => sql.push(statements::create_publication_for_all(name)),
         None => sql.push(statements::create_publication(name)),
-        Some(_) if mode == Autocreate::Filtered => {}
+        Some(_) if mode == Autocreate::Filtered || config.kafka.shares_publication => {}
         // Debezium does not extend another program's publication either.
         Some(other) if other.publishes_updates || other.publishes_deletes => return Ok(false),
         Some(_) => {}
@@ -94,8 +107,11 @@ pub(crate) async fn create_slot(control: &Control, config: &ConnectorConfig) -> 
     slot::create(control, &config.source()).await
 }
 
-/// The statement that creates the connector's publication without tables, unless it exists.
+/// The statement that creates the connector's publication without naming any table, unless it exists.
 pub(crate) fn empty_publication(config: &ConnectorConfig) -> String {
+    if let Some(shared) = publication::shared_statement(config) {
+        return shared;
+    }
     match config.capture.is_enabled() {
         true => statements::create_capture_publication(&config.publication),
         false => statements::create_publication(&config.publication),

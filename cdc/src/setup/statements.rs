@@ -6,6 +6,8 @@ use crate::postgres::TableName;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::preflight::creation_note;
 
+const ALL_OPERATIONS: &str = "insert, update, delete, truncate";
+
 /// `CREATE SCHEMA IF NOT EXISTS` wants the right to create one even where it exists; this does not.
 pub(super) fn create_schema(schema: &str) -> String {
     let body = format!(
@@ -56,14 +58,35 @@ pub(super) fn create_publication(publication: &str) -> String {
 
 /// It covers a table from its first row. Only a superuser may create it, so other roles get an empty one.
 pub(super) fn create_publication_for_all(publication: &str) -> String {
-    let body = format!(
+    format!("{}\n{}", try_for_all_tables(publication, "insert"), create_publication(publication))
+}
+
+/// As [`create_publication_for_all`], with the operations that a table connector needs.
+pub(super) fn create_capture_publication_for_all(publication: &str) -> String {
+    format!("{}\n{}", try_for_all_tables(publication, ALL_OPERATIONS), create_capture_publication(publication))
+}
+
+fn try_for_all_tables(publication: &str, operations: &str) -> String {
+    do_block(&format!(
         "BEGIN
-  CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true);
+  CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = '{operations}', publish_via_partition_root = true);
 EXCEPTION WHEN insufficient_privilege OR duplicate_object THEN NULL;
 END",
         identifier(publication)
+    ))
+}
+
+/// As [`create_publication`], for SQL that is printed without asking the database. It fails if the slot exists already.
+pub(super) fn create_publication_before_slot(source: &Source) -> String {
+    let guard = format!(
+        "
+    IF EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {slot}) THEN
+      RAISE EXCEPTION 'a new publication cannot deliver the changes that wait in slot %', {slot}
+        USING HINT = 'Set publication.name to the publication that the slot has been read with.';
+    END IF;",
+        slot = literal(&source.slot)
     );
-    format!("{}\n{}", do_block(&body), create_publication(publication))
+    publication_of(&source.publication, "insert", &guard, "It replicates only inserts, and must precede the slot.")
 }
 
 pub(super) fn create_capture_publication(publication: &str) -> String {
@@ -75,7 +98,7 @@ pub(super) fn create_capture_publication(publication: &str) -> String {
     END IF;",
         identifier(publication)
     );
-    publication_of(publication, "insert, update, delete, truncate", &generated, comment)
+    publication_of(publication, ALL_OPERATIONS, &generated, comment)
 }
 
 /// The statements `then` run only if the publication is created.

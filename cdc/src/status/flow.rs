@@ -3,7 +3,7 @@
 //! A blocked stream looks like an idle one, so the server's position is sampled on another connection.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -29,6 +29,8 @@ pub struct Flow {
     pub is_decoding: bool,
     /// The reason why the source waits, if it is known.
     pub obstacle: Option<Obstacle>,
+    /// A description of the client that consumes the slot without publishing for this connector.
+    pub other_consumer: Option<String>,
 }
 
 /// A reason why PostgreSQL delivers nothing.
@@ -54,6 +56,7 @@ pub fn flow(status: &Status) -> Flow {
         // An idle walsender is occasionally caught running too.
         is_decoding: (waits.busy_checks & 0b1111).count_ones() >= 2,
         obstacle: waits.obstacle.clone(),
+        other_consumer: waits.other_consumer.clone(),
     }
 }
 
@@ -63,6 +66,7 @@ pub(crate) struct SourcePosition {
     /// The highest position received; when polling, the number of finished polls.
     received: AtomicU64,
     waits: Mutex<Waits>,
+    had_other_consumer: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +76,7 @@ struct Waits {
     /// One bit for each recent check, set if the walsender was working.
     busy_checks: u8,
     obstacle: Option<Obstacle>,
+    other_consumer: Option<String>,
 }
 
 #[derive(Debug)]
@@ -120,6 +125,16 @@ impl SourcePosition {
         let mut waits = self.waits.lock();
         waits.busy_checks = waits.busy_checks << 1 | u8::from(is_busy);
         waits.obstacle = obstacle;
+    }
+
+    pub(crate) fn set_other_consumer(&self, description: Option<String>) {
+        self.had_other_consumer.fetch_or(description.is_some(), Ordering::Relaxed);
+        self.waits.lock().other_consumer = description;
+    }
+
+    /// Whether another client has consumed the slot since this process started.
+    pub(crate) fn had_other_consumer(&self) -> bool {
+        self.had_other_consumer.load(Ordering::Relaxed)
     }
 
     pub(crate) fn clear(&self) {

@@ -76,6 +76,9 @@ codes! {
     CONNECTOR_STALLED = "connector-stalled", Critical, "not publishing",
         "For 30 s, it has had no connection, or changes have waited and none has moved.",
         "Check PostgreSQL and the broker; the connector resumes by itself.";
+    SLOT_TAKEN = "slot-taken", Critical, "another client consumes its slot",
+        "Debezium, another program, or a pillion that publishes to another cluster holds the connector's slot.",
+        "Stop that client, and keep it from restarting. If both are meant to run, give the newer one its own `slot.name`.";
     GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
         "`--adopt-slot`, `--accept-timeline` or `auto.init` passed a gap, the outbox was outside its publication, or a recovery had doubts.",
         "Check those events' effects. After a flag, remove it. Unless you skipped the events on purpose, run `pillion outbox audit --repair`, with `--since all` after a lost volume.";

@@ -51,7 +51,10 @@ pub(super) fn check(
         gap: accepted_gap(status),
         captures_tables: config.capture.is_enabled(),
     };
-    let errors = [&mut facts.failure, &mut facts.seen.last_error, &mut facts.prune_error].into_iter().flatten();
+    let errors =
+        [&mut facts.failure, &mut facts.seen.last_error, &mut facts.prune_error, &mut facts.flow.other_consumer]
+            .into_iter()
+            .flatten();
     for error in errors {
         *error = watched.shown_error(error);
     }
@@ -83,6 +86,8 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
     if let Some(since_ms) = facts.paused_since_ms {
         let paused = codes::CONNECTOR_PAUSED.of(subject, format!("it was paused {} ago", age_of(since_ms, now_ms)));
         problems.push(paused.warning_for(LONG_WORK_TIME, facts.flow.received));
+    } else if let Some(consumer) = &facts.flow.other_consumer {
+        problems.push(codes::SLOT_TAKEN.of(subject, consumer));
     } else if let Some(reason) = &facts.failure {
         problems.push(codes::CONNECTOR_FAILED.of(subject, reason));
     } else {

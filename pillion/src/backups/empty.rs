@@ -193,7 +193,7 @@ impl Guard {
     }
 
     async fn check(&mut self, cluster_id: &str) {
-        for Connector { config, uses_own_broker, section } in self.connectors.clone() {
+        for Connector { config, uses_own_broker, section, .. } in self.connectors.clone() {
             let found = slot_use(&config, SLOT_TIMEOUT).await;
             let needs_adoption = self.is_first_start
                 && config.delivery == Delivery::AtLeastOnce

@@ -1,5 +1,6 @@
 //! `pillion config`: every key, its value in force, and where that comes from; a check; and the table of all keys.
 
+mod conflicts;
 mod loggers;
 mod markdown;
 mod rehearsal;

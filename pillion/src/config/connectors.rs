@@ -21,6 +21,9 @@ pub(crate) struct Connector {
     pub(crate) config: ConnectorConfig,
     /// Without `bootstrap.servers`, it publishes to the process's own broker.
     pub(crate) uses_own_broker: bool,
+    pub(crate) has_debezium_file: bool,
+    /// Whether a setting or a Debezium file has chosen `publication.name`.
+    pub(crate) has_named_publication: bool,
 }
 
 impl Connector {
@@ -40,7 +43,12 @@ impl Connector {
         if let Some(name) = &section {
             pillion_cdc::internal::set_connector_name(&mut config, name);
         }
-        Self { section, config, uses_own_broker }
+        let has_debezium_file = super::debezium::outbox::has_file(settings);
+        if has_debezium_file || uses_own_broker {
+            pillion_cdc::internal::allow_fewer_replicas(&mut config.topic_creation);
+        }
+        let has_named_publication = is_given(settings, keys::PUBLICATION_NAME);
+        Self { section, config, uses_own_broker, has_debezium_file, has_named_publication }
     }
 }
 
@@ -96,6 +104,7 @@ pub(super) fn read(
     }
     pillion_cdc::internal::introduce(connectors[stand_ins..].iter_mut().map(|it| &mut it.config).collect());
     problems.extend(clashes(&connectors[stand_ins..]));
+    problems.extend(share_publications(&mut connectors[stand_ins..]));
     warnings.extend(shared_outboxes(&connectors[stand_ins..]));
     warnings.extend(messages::assign(&mut connectors, |connector| {
         let own = connector.section.as_ref().and_then(|name| named.get(name));
@@ -179,6 +188,32 @@ fn clashes(connectors: &[Connector]) -> Vec<String> {
     problems
 }
 
+/// Marks the outboxes and table connectors that have one publication. Returns a problem if an outbox has not asked for that,
+/// because its default publication has only inserts.
+fn share_publications(connectors: &mut [Connector]) -> Vec<String> {
+    fn location(config: &ConnectorConfig) -> (String, u16, &str, &str) {
+        (config.postgres.host(), config.postgres.port(), config.postgres.database(), &config.publication)
+    }
+    let mut problems = Vec::new();
+    for index in 0..connectors.len() {
+        let own = &connectors[index];
+        let is_outbox = !own.config.capture.is_enabled();
+        let mut of_other_kind = connectors.iter().filter(|it| it.config.capture.is_enabled() == is_outbox);
+        let Some(other) = of_other_kind.find(|it| location(&it.config) == location(&own.config)) else { continue };
+        if is_outbox && !own.has_named_publication {
+            problems.push(format!(
+                "connector {}: publication {} is the default one of the outbox connector {}; give the table connector \
+                 another publication.name",
+                other.name(),
+                own.config.publication,
+                own.name()
+            ));
+        }
+        pillion_cdc::internal::share_publication(&mut connectors[index].config);
+    }
+    problems
+}
+
 /// A warning for each connector that publishes an outbox table to the same cluster as an earlier one.
 fn shared_outboxes(connectors: &[Connector]) -> Vec<String> {
     let (mut readers, mut warnings) = (BTreeMap::new(), Vec::new());
@@ -203,7 +238,7 @@ fn shared_outboxes(connectors: &[Connector]) -> Vec<String> {
 type IsShared = fn(&ConnectorConfig, &ConnectorConfig) -> bool;
 
 /// A connector's names that may clash, each with its key and its description.
-fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared); 4] {
+fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared); 3] {
     fn server(config: &ConnectorConfig) -> (String, u16) {
         (config.postgres.host(), config.postgres.port())
     }
@@ -212,12 +247,6 @@ fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared
         // PostgreSQL has one set of slot names for all its databases.
         (keys::SLOT_NAME, format!("slot {} on {host}:{port}", config.slot), |one, other| {
             (server(one), &one.slot) == (server(other), &other.slot)
-        }),
-        // An outbox's publication omits deletes, and each connector's setup would change the other's.
-        (keys::PUBLICATION_NAME, format!("publication {}", config.publication), |one, other| {
-            (one.capture.is_enabled() || other.capture.is_enabled())
-                && (server(one), one.postgres.database(), &one.publication)
-                    == (server(other), other.postgres.database(), &other.publication)
         }),
         // As in Debezium. Changes of tables with the same name would be mixed, and so would transaction records.
         (keys::TOPIC_PREFIX, format!("the topic prefix {}", config.capture.topic_prefix()), |one, other| {

@@ -86,6 +86,7 @@ pub(super) fn translate(mut pairs: Pairs, text: &str) -> DebeziumFile {
     }
     translation.file.name = translation.peek("name").map(str::to_owned);
     translation.connector();
+    outbox::translate_autocreate(&mut translation);
     translation.is_outbox = translation.defines_router();
     if translation.is_outbox {
         translation.outbox_snapshot();

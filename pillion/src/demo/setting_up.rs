@@ -234,7 +234,13 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
         config.auto_init = true;
         config.status = Status::default();
         statuses.push(config.status.clone());
-        connectors.push(Connector { section: Some((*name).to_owned()), config, uses_own_broker: true });
+        connectors.push(Connector {
+            section: Some((*name).to_owned()),
+            config,
+            uses_own_broker: true,
+            has_debezium_file: false,
+            has_named_publication: true,
+        });
     }
     let mut broker = BrokerConfig::new(PathBuf::from(data), listen);
     broker.free_bytes_min = Some(FREE_BYTES_MIN);

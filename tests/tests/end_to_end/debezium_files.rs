@@ -216,7 +216,7 @@ async fn options_that_may_have_no_effect_only_warn() {
     for line in [
         "transforms.route.route.by.feild=kind",
         "transforms.route.table.field.event.payload.id=other",
-        "time.precision.mode=connect",
+        "time.precision.mode=nanoseconds",
     ] {
         let outcome = connector_with(line).await;
         outcome.has(&[]);

@@ -1,5 +1,9 @@
 //! A project that used Debezium keeps its connector files, its tables and its migrations.
 
+mod files;
+mod resets;
+mod takeover;
+
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::until_streaming;
 use pillion_test_kit::{Pillion, Running, wait_for};
@@ -27,11 +31,25 @@ fn write(files: &TempDir, name: &str, server: &Server, lines: &str) -> Result<St
 }
 
 async fn values(running: &Running, count: usize) -> Result<Vec<String>> {
-    let consume =
-        running.cli(&format!("consume outbox.event.t --wait --read-committed --count {count} --format %s\\n"));
-    let mut values = Vec::from_iter(consume.succeed().await.with_context(|| running.log())?.lines().map(str::to_owned));
+    let mut values = read(running, "outbox.event.t", count).await?;
     values.sort();
     Ok(values)
+}
+
+/// The first values of a topic, in order within each partition.
+async fn read(running: &Running, topic: &str, count: usize) -> Result<Vec<String>> {
+    let consume = running.cli(&format!("consume {topic} --wait --read-committed --count {count} --format %s\\n"));
+    Ok(consume.succeed().await.with_context(|| running.log())?.lines().map(str::to_owned).collect())
+}
+
+/// Writes the file of a connector that captures the table `products`.
+fn write_products(files: &TempDir, server: &Server, lines: &str) -> Result<String> {
+    let own =
+        "connector.class=PostgresConnector slot.name=products topic.prefix=shop table.include.list=public.products";
+    let path = write(files, "products", server, &format!("{own} {lines}"))?;
+    let text = std::fs::read_to_string(&path)?;
+    std::fs::write(&path, text.replace("\ntransforms", "\n#transforms"))?;
+    Ok(path)
 }
 
 async fn until_reported(running: &Running, words: &str) -> Result<()> {
@@ -149,7 +167,7 @@ async fn init_says_ready_only_for_a_start_that_succeeds() -> Result<()> {
     let init = |file: &str| Pillion::new("outbox init --apply --config").arg(file);
     for (lines, words) in [
         ("transforms.r.table.field.event.key=subject", "no column `subject`"),
-        ("time.precision.mode=connect transforms.r.table.fields.additional.placement=at:header", "column at of"),
+        ("time.precision.mode=nanoseconds transforms.r.table.fields.additional.placement=at:header", "column at of"),
         ("column.exclude.list=public.outbox.payload", "column payload of"),
     ] {
         let refusal = init(&write(&files, "shop", &server, lines)?).fail().await?;

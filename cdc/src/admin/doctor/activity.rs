@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const SILENT_CHECKS_MAX: usize = 50;
 
 /// What the process of a connector does, as far as the database shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Activity {
     /// No process holds the slot, or polls.
     Absent,
@@ -29,6 +29,8 @@ pub enum Activity {
     Silent,
     /// The process holds the slot, and the role may not see whether it responds.
     Connected,
+    /// Another program holds the slot, as this text describes.
+    Foreign(String),
 }
 
 /// Watches the connector's session until it shows a sign of life, for a few seconds at most.
@@ -38,6 +40,11 @@ pub enum Activity {
 pub async fn activity(config: &ConnectorConfig) -> Result<Activity, ControlError> {
     let control = Control::connect(&config.postgres).await?;
     let client = control.client();
+    if config.source_options.mode != SourceMode::Polling
+        && let Some(holder) = crate::preflight::foreign_holder(client, &config.slot).await?
+    {
+        return Ok(Activity::Foreign(holder));
+    }
     // Each retry of a failed connector holds the slot for a moment.
     let is_new = "select from pg_replication_slots join pg_stat_activity on pid = active_pid
         where slot_name = $1 and backend_start > now() - interval '2 seconds'";

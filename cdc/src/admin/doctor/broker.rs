@@ -10,7 +10,7 @@ use crate::admin::letters::access::permits;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::preflight::Check;
 use crate::progress::{SourceName, system_id_of};
-use crate::publish::{KafkaCluster, progress_topic};
+use crate::publish::{KafkaCluster, create_topic, progress_topic};
 
 /// Longest wait for an answer. A cluster that takes longer is as good as away.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
@@ -61,10 +61,7 @@ pub(super) async fn creation(client: &Client, config: &ConnectorConfig, topic: &
         configs: settings.configs,
         ..NewTopic::new(topic)
     };
-    let outcome = match client.admin().validate_topics(vec![wanted], TIMEOUT).await {
-        Ok(mut outcomes) => outcomes.pop().map_or(Ok(()), |outcome| outcome.result),
-        Err(error) => Err(error),
-    };
+    let outcome = create_topic(&client.admin(), wanted, &config.topic_creation, true).await;
     let Err(error) = outcome else { return Finding::passed(Check::Topics, "missing topics can be created".to_owned()) };
     match error.error_code() {
         Some(ErrorCode::TopicAlreadyExists) => Finding::passed(Check::Topics, "missing topics can be created".to_owned()),

@@ -285,7 +285,10 @@ impl Found {
         let mut warnings = Vec::new();
         advice::slot(client, &source, &mut warnings).await?;
         self.warn(Check::Slot, warnings);
-        if let Some(holder) = preflight::holder(client, &source.slot).await? {
+        if let Some(holder) = preflight::foreign_holder(client, &source.slot).await? {
+            let message = format!("{holder}. The connector publishes nothing until that client is stopped");
+            self.of(Check::Slot, Verdict::Failed, message);
+        } else if let Some(holder) = preflight::holder(client, &source.slot).await? {
             self.0.push(Finding::passed(Check::Slot, format!("{} is in use by {holder}", source.slot)));
         }
         self.slot_copies(control, &source.slot).await?;

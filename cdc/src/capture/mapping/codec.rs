@@ -6,13 +6,13 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 
 use super::decimal::Decimal;
-use super::options::{BinaryMode, TypeOptions};
+use super::options::TypeOptions;
 use super::temporal::Temporal;
 use super::{Problem, collections};
 use crate::capture::schema::{Field, Kind, Schema};
 use crate::capture::value::Value;
 use crate::catalog::{TypeCatalog, TypeKind};
-use crate::router::value::bytea;
+use crate::router::value::{BinaryMode, bytea};
 
 pub(super) const UUID: &str = "io.debezium.data.Uuid";
 const JSON: &str = "io.debezium.data.Json";

@@ -4,6 +4,7 @@ use pillion_settings::{Setting, Table, choice_in_any_case as any_case, field, nu
 
 use crate::capture::json::DecimalFormat;
 use crate::router::OptionError;
+use crate::router::value::{BinaryMode, TypeModes};
 
 /// `decimal.handling.mode`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -26,16 +27,6 @@ pub(super) enum TimeMode {
     Nanoseconds,
 }
 
-/// `binary.handling.mode`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum BinaryMode {
-    #[default]
-    Bytes,
-    Base64,
-    Base64UrlSafe,
-    Hex,
-}
-
 /// The type modes of a connector. `Default` is a blank value, to which [`SETTINGS`] adds the defaults.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TypeOptions {
@@ -46,6 +37,17 @@ pub(crate) struct TypeOptions {
     pub(super) is_hstore_map: bool,
     pub(super) money_fraction_digits: u8,
     pub(crate) decimal_format: DecimalFormat,
+}
+
+impl TypeOptions {
+    /// The modes that apply to an outbox.
+    pub(crate) fn for_router(&self) -> TypeModes {
+        TypeModes {
+            binary: self.binary,
+            has_double_decimals: self.decimal == DecimalMode::Double,
+            has_connect_timestamps: self.time == TimeMode::Connect,
+        }
+    }
 }
 
 type Row = Setting<TypeOptions, OptionError>;

@@ -58,6 +58,11 @@ impl Chain {
         Ok(Chain { named_fields: named_fields.collect::<Result<_, OptionError>>()?, steps })
     }
 
+    /// Whether a ByLogicalTableRouter may name schemas after its own topic.
+    pub(super) fn renames_schemas(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Merge(_)))
+    }
+
     /// Runs the chain on a topic. With `flattens`, a chain that has no ExtractNewRecordState begins with one.
     pub(super) fn plan(&self, topic: String, flattens: bool) -> Plan {
         let mut plan = Plan { topic, ..Plan::default() };

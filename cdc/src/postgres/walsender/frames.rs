@@ -48,12 +48,14 @@ pub(super) struct FrameReader {
     socket: ReadHalf<Socket>,
     buffer: BytesMut,
     /// See [`Walsender::refuse_lost_changes`](super::Walsender::refuse_lost_changes).
-    pub(super) refuses_lost_changes: bool,
+    pub(super) refuses_missing_wal: bool,
+    /// See [`Walsender::refuse_skipped_changes`](super::Walsender::refuse_skipped_changes).
+    pub(super) refuses_skipped_changes: bool,
 }
 
 impl FrameReader {
     pub(super) fn new(socket: ReadHalf<Socket>) -> FrameReader {
-        FrameReader { socket, buffer: BytesMut::new(), refuses_lost_changes: false }
+        FrameReader { socket, buffer: BytesMut::new(), refuses_missing_wal: false, refuses_skipped_changes: false }
     }
 
     /// Waits for the next message outside of a stream.
@@ -81,7 +83,7 @@ impl FrameReader {
             }
             self.buffer.advance(HEADER_BYTES);
             let body = self.buffer.split_to(length).freeze();
-            if self.refuses_lost_changes && matches!(tag, ERROR | NOTICE) && reports_lost_changes(&body) {
+            if matches!(tag, ERROR | NOTICE) && self.refuses(&body) {
                 return Err(of_server(&body, false));
             }
             if !ASIDES.contains(&tag) {
@@ -89,6 +91,16 @@ impl FrameReader {
             }
         }
         Ok(Buffered::Lacking(HEADER_BYTES - self.buffer.len()))
+    }
+
+    /// Whether a WAL file is missing, or the server skips changes from a time when their publication did not exist. The code and
+    /// the routine's name do not depend on the server's language.
+    fn refuses(&self, fields: &[u8]) -> bool {
+        fields.split(|byte| *byte == 0).any(|field| match field {
+            b"C58P01" => self.refuses_missing_wal,
+            b"RLoadPublications" => self.refuses_skipped_changes,
+            _ => false,
+        })
     }
 
     /// Reads once, with room for the bytes that are `lacking`.
@@ -134,12 +146,6 @@ impl Frame {
             tag => malformed(&format!("a message `{}`", tag.escape_ascii())),
         }
     }
-}
-
-/// Whether a WAL file is missing, or the server skips changes from a time when their publication did not exist. The code and
-/// the routine's name do not depend on the server's language.
-fn reports_lost_changes(fields: &[u8]) -> bool {
-    fields.split(|byte| *byte == 0).any(|field| matches!(field, b"C58P01" | b"RLoadPublications"))
 }
 
 /// ErrorResponse: `{ field:u8 text:cstring }`; its codes are in appendix A of PostgreSQL's documentation.

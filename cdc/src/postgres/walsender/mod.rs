@@ -118,10 +118,16 @@ impl Walsender {
     }
 
     /// Ends the stream with a refusal when the slot cannot deliver some changes, so that they can be recovered in order.
-    /// Otherwise a missing WAL file is retried, and PostgreSQL 18 skips changes without a publication with only a warning.
+    /// Otherwise a missing WAL file is retried.
     pub(crate) async fn refuse_lost_changes(&mut self) -> Result<(), WalsenderError> {
+        self.frames.refuses_missing_wal = true;
+        self.refuse_skipped_changes().await
+    }
+
+    /// Ends the stream with a refusal at a change that precedes the publication. PostgreSQL 18 skips it with only a warning.
+    pub(crate) async fn refuse_skipped_changes(&mut self) -> Result<(), WalsenderError> {
         self.command("SET client_min_messages = warning").await?;
-        self.frames.refuses_lost_changes = true;
+        self.frames.refuses_skipped_changes = true;
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod authorship;
 mod commit_limit;
+pub(crate) mod creation;
 mod epoch;
 mod errors;
 pub(crate) mod inspection;

@@ -7,7 +7,7 @@
 use pillion_client::{Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic};
 use thiserror::Error;
 
-use super::CREATE_TIMEOUT;
+use super::creation::create_topic;
 use super::errors::{is_refused_setting, of_admin, of_reading};
 use crate::config::{TopicCreation, TopicSettings};
 use crate::progress::{self, Progress, ReadingError, SourceName, system_id_of};
@@ -135,11 +135,7 @@ pub(crate) async fn create(
 ) -> Result<(), AdminError> {
     let mut result = Ok(());
     for wanted in alternatives(topic, creation) {
-        let mut outcomes = match validate_only {
-            true => admin.validate_topics(vec![wanted], CREATE_TIMEOUT).await?,
-            false => admin.create_topics(vec![wanted], CREATE_TIMEOUT).await?,
-        };
-        result = outcomes.pop().map_or(Ok(()), |outcome| outcome.result);
+        result = create_topic(admin, wanted, creation, validate_only).await;
         if !result.as_ref().is_err_and(is_refused_setting) {
             break;
         }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pillion_client::internal::{known_partitions, partition_of_key, refresh_metadata};
-use pillion_client::{Admin, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset};
+use pillion_client::{Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset};
 
+use super::creation::create_topic;
 use super::errors::{of_admin, of_client};
 use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
-use super::{CREATE_TIMEOUT, moved_keys, progress_topic, recreated};
+use super::{moved_keys, progress_topic, recreated};
 use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
 use crate::publish::PublishError;
 use crate::router::OutboxEvent;
@@ -308,8 +309,11 @@ impl Topics {
     /// Returns whether the topic was missing.
     async fn create(&self, wanted: NewTopic) -> Result<bool, PublishError> {
         let topic = wanted.name.clone();
-        let mut outcomes = self.admin.create_topics(vec![wanted], CREATE_TIMEOUT).await.map_err(of_admin)?;
-        let Some(Err(error)) = outcomes.pop().map(|outcome| outcome.result) else { return Ok(true) };
+        let error = match create_topic(&self.admin, wanted, &self.creation, false).await {
+            Ok(()) => return Ok(true),
+            Err(error @ AdminError::Client(_)) => return Err(of_admin(error)),
+            Err(error) => error,
+        };
         // Producing may be allowed where ACLs or a topic policy forbid creating the topic.
         let exists = error.error_code() == Some(ErrorCode::TopicAlreadyExists)
             || matches!(progress_topic::exists(&self.admin, &topic).await, Ok(true));

@@ -2,14 +2,17 @@
 
 mod demoted;
 pub(crate) mod recovery;
+pub(super) mod recreated;
 mod row_watch;
 mod session;
 mod stall;
+mod standby;
 mod table_watch;
 mod watchdog;
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
@@ -17,8 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::stored::widen;
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
-use crate::catalog::{Selection, Tracker};
+use crate::catalog::{Catalog, Selection, Tracker};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::postgres::quoting::array;
 use crate::postgres::server::{identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
 use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition};
@@ -111,8 +115,10 @@ impl ReplicationSource for PostgresSource {
             tokio::select! {
                 _ = preflight::until_slot_is_free(&control, &self.config.slot) => {}
                 _ = stall::follow_holder(&control, &self.config) => {}
+                _ = Box::pin(standby::watch_holder(&control, &self.config)) => {}
                 never = keep_evicting(&control, self.config.kafka.leadership.as_ref()) => match never {},
             }
+            self.config.status.source().set_other_consumer(None);
         }
     }
 }
@@ -122,7 +128,13 @@ impl PostgresSource {
         let tracker = Mutex::new(Tracker::new(&config.tables));
         let (list, captured) = watch::channel(Selection::default());
         let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
-        let shared = Arc::new(SourceState { tracker, tables, captured, synchronous: parking_lot::Mutex::default() });
+        let shared = Arc::new(SourceState {
+            tracker,
+            tables,
+            captured,
+            synchronous: parking_lot::Mutex::default(),
+            has_lost_rows: false.into(),
+        });
         PostgresSource {
             config: Arc::new(config.clone()),
             has_opened: false,
@@ -144,8 +156,13 @@ impl PostgresSource {
         let recreates_slot = self.note_lost_slot(&control, with_slot && !is_standby).await.map_err(of_control)?;
         let may_wait = is_standby && (self.has_opened || self.config.postgres.each_host().len() > 1);
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
+        if !is_standby && failures.iter().any(|failure| matches!(failure, CheckFailure::NotPublished { .. })) {
+            let catalog = Catalog::of(control.client(), &self.config.tables, &self.config.publication).await;
+            Box::pin(self.publish_recreated(&control, &catalog.map_err(of_control)?)).await?;
+            failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
+        }
         if let Some(tables) = self.shared.tables.as_ref().filter(|_| failures.is_empty()) {
-            match tables.lock().await.prepare(&control, &self.config, self.config.auto_init && !is_standby).await {
+            match tables.lock().await.prepare(&control, &self.config, !is_standby).await {
                 Err(ReplicationError::Halted(reason)) if may_wait => return Err(ReplicationError::Lost(reason.into())),
                 outcome => failures.extend(outcome?),
             }
@@ -161,8 +178,44 @@ impl PostgresSource {
         match failures.first() {
             None => Ok(control),
             Some(failure) if may_be_promoted(failure) => Err(ReplicationError::Lost(failure.clone().into())),
+            Some(CheckFailure::NoTable { table }) if self.awaits_dropped_table().await => Err(ReplicationError::Lost(
+                format!(
+                    "table {table} does not exist any more. The connector waits for the service to create it again"
+                )
+                .into(),
+            )),
             Some(_) => Err(super::of_failures(&self.config, failures, with_slot)),
         }
+    }
+
+    /// An ORM may drop its tables when the service stops. The connector of a Debezium file waits for any missing table, and
+    /// `pillion dev` restarts its connectors by itself.
+    async fn awaits_dropped_table(&self) -> bool {
+        self.config.autocreate().is_none()
+            && !self.config.kafka.tolerates_missing_columns
+            && self.config.status.snapshot().sessions > 0
+            && self.shared.tracker.lock().await.has_seen_published()
+    }
+
+    /// Adds the tables that have replaced an outbox to the publication. Returns whether there were any.
+    pub(super) async fn publish_recreated(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+    ) -> Result<bool, ReplicationError> {
+        let mut has_added = false;
+        for table in catalog.tables.iter().filter(|table| table.root().published.is_none()) {
+            let former = self.shared.tracker.lock().await.last_published(table.name());
+            let outcome = recreated::publish(control, &self.config, table, former).await?;
+            self.shared.has_lost_rows.fetch_or(outcome == recreated::Outcome::PublishedWithGap, Ordering::Relaxed);
+            has_added |= outcome != recreated::Outcome::Unchanged;
+        }
+        Ok(has_added)
+    }
+
+    /// Whether a recreated outbox may have lost rows since the last call.
+    pub(super) fn take_lost_rows(&self) -> bool {
+        self.shared.has_lost_rows.swap(false, Ordering::Relaxed)
     }
 
     async fn yield_to_recovery(&self, control: &Control) -> Result<(), ReplicationError> {
@@ -248,11 +301,35 @@ impl PostgresSource {
         in_time(walsender.use_charset(charset)).await?;
         if self.config.kafka.recovers && !self.config.capture.is_enabled() {
             in_time(walsender.refuse_lost_changes()).await?;
+        } else if !self.may_skip_early_changes(control).await.map_err(of_control)? {
+            in_time(walsender.refuse_skipped_changes()).await?;
         }
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
         let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: self.config.capture.is_enabled() };
         let stream = in_time(walsender.stream((slot, publication), position, decoding)).await?;
         Ok(Started { identity, stream, walsender_pid, has_message_lock: is_true(2) })
+    }
+
+    /// Whether the slot precedes the publication, but none of the changes in between can belong to the connector's tables.
+    /// That happens when a script creates the slot, and a later migration creates the tables with their publication.
+    async fn may_skip_early_changes(&self, control: &Control) -> Result<bool, ControlError> {
+        let ConnectorConfig { slot, publication, tables, kafka, .. } = &*self.config;
+        // `pillion dev` republishes the rows by itself.
+        if kafka.tolerates_missing_columns {
+            return Ok(true);
+        }
+        let query = "select from pg_publication p, pg_replication_slots s
+            where pubname = $1 and slot_name = $2 and age(p.xmin) between 0 and age(s.catalog_xmin)
+              and not exists (select from pg_publication other where other.oid < p.oid)
+              and not exists (select from pg_attribute created where attrelid = any($3::oid[]) and attnum = -1
+                  and (age(created.xmin) not between 0 and age(s.catalog_xmin)
+                      or age(created.xmin) > age(p.xmin) and pg_relation_size(attrelid) > 0))";
+        // The first query leaves the tables out, because a table connector may have thousands.
+        if control.client().query_opt(query, &[publication, slot, &"{}"]).await?.is_none() {
+            return Ok(false);
+        }
+        let oids = array(Catalog::of(control.client(), tables, publication).await?.members().map(|member| member.oid));
+        Ok(control.client().query_opt(query, &[publication, slot, &oids]).await?.is_some())
     }
 
     /// Names who holds the slot, if that can be found out.

@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 use super::LOG_TARGET;
-use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, TableTracker, is_named};
-use crate::config::ConnectorConfig;
+use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, TableSet, TableTracker, is_named};
+use crate::config::{Autocreate, ConnectorConfig, Delivery};
 use crate::postgres::{Control, ControlError, TableName};
-use crate::preflight::CheckFailure;
 use crate::preflight::captured::{self, Problem, Scope};
+use crate::preflight::{CheckFailure, slot_state};
+use crate::publish::inspection::has_published;
 use crate::setup::{self, Plan};
 use crate::source::{ReplicationError, of_control};
 
@@ -50,16 +51,16 @@ impl TableWatch {
         TableWatch { tracker, selection, has_started, unsuitable, has_pending, is_unchecked: true, warnings }
     }
 
-    /// Prepares a session. `may_create` allows it to create the publication and the slot. Returns the slot's failure if
+    /// Prepares a session. Only on a primary may it create the publication and the slot. Returns the slot's failure if
     /// it is a standby's copy, which a promotion fixes.
     pub(super) async fn prepare(
         &mut self,
         control: &Control,
         config: &ConnectorConfig,
-        may_create: bool,
+        is_primary: bool,
     ) -> Result<Option<CheckFailure>, ReplicationError> {
         let client = control.client();
-        if may_create && !self.has_started {
+        if is_primary && !self.has_started && may_create(control, config).await.map_err(of_control)? {
             self.auto_init(control, config).await?;
         }
         match captured::slot(client, &config.slot).await.map_err(of_control)? {
@@ -97,7 +98,8 @@ impl TableWatch {
             Some(Scope::Missing) => {
                 let mut plan = Plan::new(control, config, tables).await.map_err(of_control)?;
                 plan.tables.retain(|table| !table.is_published() && is_named(&config.tables, table.name()));
-                if !plan.tables.is_empty() && !setup::may_extend(tables) {
+                let needs_publishing = !plan.tables.is_empty() || tables.catalog.publication.is_none();
+                if needs_publishing && !may_add_tables(config, tables) {
                     return Ok(());
                 }
                 let found = setup::inspect_capture(control, config, tables, &plan, None).await.map_err(of_control)?;
@@ -163,8 +165,7 @@ impl TableWatch {
         time_max: Duration,
     ) -> Result<Vec<String>, ControlError> {
         let mut problems = self.reload(control, config).await?;
-        let is_adding =
-            config.auto_init && setup::may_extend(self.tracker.tables()) && fatal(&problems, false).is_empty();
+        let is_adding = may_add_tables(config, self.tracker.tables()) && fatal(&problems, false).is_empty();
         let (mut failures, deadline) = (BTreeMap::new(), Instant::now() + time_max);
         self.has_pending = false;
         let has_added = is_adding && self.add_tables(control, config, &problems, deadline, &mut failures).await?;
@@ -267,6 +268,27 @@ impl TableWatch {
             }
         }
         Ok(has_added)
+    }
+}
+
+/// Whether the connector sets its database up. A Debezium file asks for that only at the first start: a later new slot
+/// would hide the loss of the earlier one.
+async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool, ControlError> {
+    if config.auto_init || config.kafka.table_autocreate.is_none() {
+        return Ok(config.auto_init);
+    }
+    Ok(config.delivery == Delivery::ExactlyOnce
+        && !config.takes_slot_over()
+        && slot_state(control, &config.slot).await?.is_none()
+        && !has_published(config).await)
+}
+
+fn may_add_tables(config: &ConnectorConfig, tables: &TableSet) -> bool {
+    match config.kafka.table_autocreate {
+        // In this mode, Debezium also extends a publication that it has not created.
+        Some(Autocreate::Filtered) => true,
+        Some(Autocreate::AllTables) => setup::may_extend(tables),
+        _ => config.auto_init && setup::may_extend(tables),
     }
 }
 

@@ -8,7 +8,7 @@
 //! catalog queries.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -45,6 +45,8 @@ pub(super) struct SourceState {
     pub(super) captured: watch::Receiver<Selection>,
     /// How `synchronous_standby_names` matched the connector at the last check, so that it is logged once.
     pub(super) synchronous: parking_lot::Mutex<Option<preflight::Synchronous>>,
+    /// Whether a recreated outbox may have lost rows before it joined the publication. The next session reports that.
+    pub(super) has_lost_rows: AtomicBool,
 }
 
 /// The handle of a [`Monitor`]'s task. Dropping it ends the task.

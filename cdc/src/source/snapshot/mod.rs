@@ -212,6 +212,10 @@ impl ReplicationSession for SnapshotSession {
 
     fn resume_at(&mut self, progress: &Progress) {
         let gap = self.options.status.progress().gap();
+        if self.source.take_lost_rows() {
+            gap.accept("rows of the new outbox table may have been deleted before it joined the publication; only the service can write them again".to_owned());
+            gap.request_commit();
+        }
         if self.has_missed_rows && self.pending.is_some() {
             gap.accept("rows of the new outbox table may have been deleted before its snapshot; only the service can write them again".to_owned());
         } else if self.has_missed_rows {

@@ -12,7 +12,7 @@ use crate::preflight;
 use crate::publish::inspection;
 use crate::setup::{self, service};
 use crate::source::polling::identity;
-use crate::source::replication::{PostgresSource, is_standby};
+use crate::source::replication::{PostgresSource, is_standby, recreated};
 use crate::source::{ReplicationError, of_control};
 
 #[derive(Default)]
@@ -25,20 +25,14 @@ pub(super) struct ServiceOutbox {
 }
 
 impl ServiceOutbox {
-    /// Whether an awaited table may have lost rows before the snapshot that was just taken. The statistics lag by
-    /// seconds, so the table's first row is looked for too.
+    /// Whether an awaited table may have lost rows before the snapshot that was just taken.
     pub(super) async fn has_deleted_rows(&self, config: &ConnectorConfig) -> Result<bool, ControlError> {
         if !self.was_absent {
             return Ok(false);
         }
         let control = Control::connect(&config.postgres).await?;
         for table in Catalog::of(control.client(), &config.tables, &config.publication).await?.tables {
-            let query = format!(
-                "select from unnest($1::oid[]) t where pg_stat_get_tuples_deleted(t) > 0 or (pg_relation_size(t) > 0
-                    and not exists (select from {} o where o.tableoid = t.t and o.ctid = '(0,1)')) limit 1",
-                table.name().quoted()
-            );
-            if control.client().query_opt(&query, &[&array(table.leaves().map(|it| it.oid))]).await?.is_some() {
+            if recreated::has_deleted_rows(control.client(), &table).await? {
                 return Ok(true);
             }
         }
@@ -75,6 +69,9 @@ impl ServiceOutbox {
         let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await.map_err(of_control)?;
         self.was_absent =
             !has_slot && (self.was_absent || is_awaited(&control, config, &catalog).await.map_err(of_control)?);
+        if has_slot && source.publish_recreated(&control, &catalog).await? {
+            return Ok(false);
+        }
         // A migration may still grant the privilege, or create the publication itself.
         let was_written = service::publish(&control, config, &catalog, has_slot).await.map_err(|error| {
             let (name, reason) = (&config.publication, error.safe_message());

@@ -34,6 +34,7 @@ pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
     let has_login = sidecar::has_login(&all).map_err(|error| vec![error.to_string()])?;
     pillion_console::internal::log_start_warnings(&all.console, &all.console_options, has_login);
     if let Some(broker) = &all.broker {
+        check_connectors(&all, broker)?;
         pillion_broker::internal::log_start_warnings(broker);
         if let Some(pillion_backup::Destination::Directory(path)) = &all.backup.destination {
             backups::warn_if_on_one_disk([path.clone(), broker.data_directory.clone()]);
@@ -43,4 +44,28 @@ pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
     urls.chain(all.subscriptions.iter().map(|it| &it.config.postgres))
         .for_each(pillion_cdc::internal::log_url_warnings);
     Ok([all.warnings, logged.0.lock().clone()].concat())
+}
+
+/// Reports the connectors that would not publish. For pillion's own files that is only a warning, because they may be meant
+/// for `pillion cdc --bootstrap` or for another machine.
+fn check_connectors(all: &Configuration, broker: &pillion_broker::BrokerConfig) -> Result<(), Vec<String>> {
+    let mut problems = Vec::new();
+    for connector in &all.connectors {
+        let mut failures = pillion_cdc::internal::foreseen_failures(&connector.config);
+        if connector.uses_own_broker {
+            let conflicts = super::conflicts::find(&connector.config, broker).into_iter();
+            failures.extend(
+                conflicts.map(|it| format!("{it}. If it publishes to another cluster, name that with --bootstrap")),
+            );
+        }
+        for failure in failures {
+            let message = format!("connector {} would not publish: {failure}", connector.name());
+            if connector.has_debezium_file {
+                problems.push(message);
+            } else {
+                tracing::warn!("{message}");
+            }
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(problems) }
 }

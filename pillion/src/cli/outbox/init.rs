@@ -150,13 +150,18 @@ impl Init {
                 Ok(())
             })?;
         }
+        let mut notes = String::new();
+        if !self.apply && !self.trace_context && self.inbox.is_none() && self.source.postgres.is_some() {
+            process::run(Kind::Tool, async {
+                notes = notes_on_printed_sql(&config, &setup).await?;
+                Ok(())
+            })?;
+        }
         match self.json {
             true => writeln!(stdout, "{}", json!({ "sql": sql, "applied": self.apply }))?,
             false => write!(stdout, "{text}")?,
         }
-        if !self.apply && !self.trace_context && self.inbox.is_none() && self.source.postgres.is_some() {
-            process::run(Kind::Tool, warn_of_problems(&config, &setup))?;
-        }
+        write!(std::io::stderr(), "{notes}")?;
         Ok(())
     }
 
@@ -206,24 +211,25 @@ impl Init {
     }
 }
 
-/// Prints to standard error what would make the printed SQL fail.
-async fn warn_of_problems(config: &ConnectorConfig, setup: &Setup) -> Result<()> {
+/// Describes what would make the printed SQL fail. Returns an error if that SQL would skip events.
+async fn notes_on_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result<String> {
     let warnings = match tokio::time::timeout(CHECK_TIMEOUT, outbox::inspect(config, setup)).await {
-        Ok(Ok(inspection)) => inspection.problems,
+        Ok(Ok(inspection)) => {
+            super::capture_init::refuse(&inspection.refusals, config)?;
+            inspection.problems
+        }
         Ok(Err(error)) => vec![format!("{:#}. The database was not checked", anyhow::Error::new(error))],
         Err(_) => vec![format!("{} did not respond. The database was not checked", config.postgres)],
     };
-    let mut stderr = std::io::stderr().lock();
-    for warning in warnings {
-        writeln!(stderr, "warning: {}", escaped(&without_library_terms(&warning)))?;
-    }
-    Ok(writeln!(stderr, "Nothing was changed. Add --apply to run this SQL.")?)
+    let lines = warnings.iter().map(|warning| format!("warning: {}\n", escaped(&without_library_terms(warning))));
+    Ok(lines.collect::<String>() + "Nothing was changed. Add --apply to run this SQL.\n")
 }
 
 /// Checks the database, sets it up, and returns the lines of a summary.
 pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
     let (database, mut needs_progress) = (&config.postgres, false);
     let before = outbox::inspect(config, setup).await?;
+    super::capture_init::refuse(&before.refusals, config)?;
     require_none(&before.problems, config)?;
     // The outbox's last step only reports a role that cannot replicate yet, and says that everything else is set up.
     let applied = apply_outbox(config, setup).await;

@@ -5,7 +5,7 @@ use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::internal::{Activity, activity, blocking_row};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
-use pillion_console::internal::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, STATE_UNKNOWN};
+use pillion_console::internal::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, SLOT_TAKEN, STATE_UNKNOWN};
 use pillion_console::internal::problems::{Problem, Subject};
 
 use super::console::{self, ConsoleAccess, Overview};
@@ -30,6 +30,7 @@ pub(in crate::cli) async fn without_console(
         problem.with_fix("Set ui.listen to its console, or grant pg_monitor to the role.")
     };
     Some(Err(match (activity(config).await, recorded(process, &config.postgres, &config.slot)) {
+        (Ok(Activity::Foreign(holder)), _) => SLOT_TAKEN.of(subject, holder),
         (Ok(Activity::Silent), _) => NOT_RUNNING
             .of(subject, "its process holds the slot, but has sent nothing for 5 s")
             .with_summary("not responding")
@@ -96,7 +97,7 @@ pub(super) async fn problems(configured: &Configured, look: Option<&Look>, may_p
         if known.is_none_or(|it| it.state == "standby")
             && let Some(Err(problem)) = without_console(name, config, &configured.process, may_peek).await
             // A standby watches the connector that works.
-            && (known.is_none() || problem.code != STATE_UNKNOWN.name)
+            && (known.is_none() || ![STATE_UNKNOWN.name, SLOT_TAKEN.name].contains(&&*problem.code))
         {
             problems.push(problem);
         }

@@ -66,7 +66,7 @@ fn translate_one(translation: &mut Translation, [key, schemas_key]: [&'static st
             (converter, option) = (delegate, format!("{delegate_key}.schemas.enable"));
         } else if delegate == Converter::Json {
             translation.warn(format!(
-                "{name}: its delegate is ignored; unless the column is bytea, name JsonConverter itself"
+                "{name}: its delegate is ignored; unless the column is bytea and binary.handling.mode is bytes, name JsonConverter itself"
             ));
         }
     }

@@ -142,7 +142,6 @@ const IGNORED: &[&str] = &[
     "offsets.storage.topic",
     "openlineage.*",
     "predicates*",
-    "publication.autocreate.mode",
     "publish.via.partition.root",
     "query.fetch.size",
     "queue.provider.type",
@@ -202,6 +201,11 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
     match key {
         "skipped.operations" if value.split(',').any(|operation| operation.trim() == "c") => {
             return Handling::Refused("pillion publishes every INSERT; remove c from the list");
+        }
+        "slot.drop.on.stop" if value == "true" => {
+            return Handling::IgnoredWith(
+                "pillion keeps its slot. Set it to false before you stop Debezium for a takeover",
+            );
         }
         "errors.tolerance" if value != "none" => return Handling::IgnoredWith(STOPS),
         "event.processing.failure.handling.mode" if value != "fail" => return Handling::IgnoredWith(STOPS),

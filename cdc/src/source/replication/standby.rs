@@ -1,0 +1,50 @@
+//! Checks that the client which holds a standby's slot publishes to the standby's cluster.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::config::{ConnectorConfig, Delivery};
+use crate::postgres::{Control, ControlError, Lsn};
+use crate::preflight;
+use crate::publish::inspection;
+use crate::source::polling::identity;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// Records in the status whether the slot's changes go elsewhere.
+pub(super) async fn watch_holder(control: &Control, config: &ConnectorConfig) -> Result<Infallible, ControlError> {
+    let first = confirmed(control, config).await?;
+    let mut previous = first;
+    let mut verified = first;
+    loop {
+        let current = confirmed(control, config).await?;
+        let mut finding = preflight::foreign_holder(control.client(), &config.slot).await?;
+        // A connector commits its progress before it confirms a position. The previous one leaves time for that to be visible.
+        if finding.is_none() && previous > verified && config.delivery == Delivery::ExactlyOnce {
+            match published(control, config).await? {
+                Some(position) if position >= previous => verified = position,
+                Some(_) => {
+                    let holder = preflight::holder(control.client(), &config.slot).await?;
+                    finding = holder.map(|holder| {
+                        format!("slot {} is in use by {holder}, whose progress is not in this cluster", config.slot)
+                    });
+                }
+                None => {}
+            }
+        }
+        config.status.source().set_other_consumer(finding);
+        previous = current;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn confirmed(control: &Control, config: &ConnectorConfig) -> Result<Lsn, ControlError> {
+    Ok(preflight::slot_state(control, &config.slot).await?.map_or(Lsn::ZERO, |slot| slot.confirmed_flush))
+}
+
+/// The position up to which this cluster has the slot's changes; `None` if it does not respond.
+async fn published(control: &Control, config: &ConnectorConfig) -> Result<Option<Lsn>, ControlError> {
+    let Ok(source) = identity::source_name(control, config).await? else { return Ok(None) };
+    let Ok(progress) = inspection::progress(config, &source).await else { return Ok(None) };
+    Ok(Some(progress.map_or(Lsn::ZERO, |progress| progress.slot_limit())))
+}
