@@ -233,9 +233,11 @@ from-debezium: ## Migrate from a running Debezium to pillion and back, under loa
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
-outbox-differential: ## Compare an outbox's records with Debezium's under each converter, and replace the recording
+outbox-differential: ## Compare an outbox's records with Debezium's under each converter, replace the recording, and take over two connectors; VERSIONS="15 18"
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	python3 tests/debezium/converters.py $(or $(PILLION),$(BUILD)/debug/pillion) --record
+	set -e; for version in $(or $(VERSIONS),15 18); do \
+		python3 tests/debezium/shared_publication.py $(or $(PILLION),$(BUILD)/debug/pillion) $$version; done
 
 capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion

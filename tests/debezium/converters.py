@@ -51,14 +51,16 @@ TABLES = {
     "domains": ("counter DEFAULT 3", "7", "text", ["'x'"]),
     "decimals": ("numeric(10, 2)", "12.5", "text", ["'x'"]),
     "raw": ("integer NOT NULL", "1", "bytea", [r"'\x00ff7b7d'", "NULL"]),
+    "encoded": ("bytea NOT NULL", r"'\xfbff'", "bytea", [r"'\x0001feff'", r"'\x1234'", "'{}'", "''", "NULL"]),
 }
 EXPAND = {"table.expand.json.payload": "true"}
 ENVELOPE = {"table.fields.additional.placement": "type:envelope:kind,type:header,at:envelope,zoned:envelope"}
+KEY_HEADER = {"table.fields.additional.placement": "aggregateid:header"}
 TOMBSTONES = {"route.tombstone.on.empty.payload": "true"}
 NULLS = {"table.json.payload.null.behavior": "optional_bytes"}
 # The converter, whether it has schemas, the tables, and the router's options.
 SCENARIOS = {
-    "text": ("string", False, [name for name in TABLES if name != "raw"], {}),
+    "text": ("string", False, [name for name in TABLES if name not in ("raw", "encoded")], {}),
     "quoted": ("json", False, TABLES, {}),
     "wrapped": ("json", True, TABLES, {}),
     "expanded": ("json", False, TABLES, EXPAND),
@@ -66,6 +68,18 @@ SCENARIOS = {
     "enveloped": ("json", False, ["usual"], ENVELOPE),
     "enveloped_wrapped": ("json", True, ["usual"], ENVELOPE | {"table.field.event.schema.version": "version"}),
     "both_wrapped": ("json", True, ["usual"], EXPAND | ENVELOPE),
+    "base64": ("string", False, ["encoded"], KEY_HEADER | TOMBSTONES),
+    "base64_url": ("json", False, ["encoded"], KEY_HEADER | EXPAND),
+    "hex": ("string", False, ["encoded", "decimals"], KEY_HEADER),
+    "hex_wrapped": ("json", True, ["encoded", "decimals"], EXPAND),
+    "times": ("json", True, ["serials"], {"table.fields.additional.placement": "at:header,at:envelope,zoned:header"}),
+}
+TYPE_MODES = {
+    "base64": {"binary.handling.mode": "base64"},
+    "base64_url": {"binary.handling.mode": "base64-url-safe"},
+    "hex": {"binary.handling.mode": "hex", "decimal.handling.mode": "double"},
+    "hex_wrapped": {"binary.handling.mode": "hex", "decimal.handling.mode": "double"},
+    "times": {"time.precision.mode": "connect"},
 }
 
 
@@ -110,6 +124,7 @@ def properties(name):
         "snapshot.mode": "initial",
         "decimal.handling.mode": "string",
         "extended.headers.enabled": "false",
+        **TYPE_MODES.get(name, {}),
     }
 
 
@@ -174,7 +189,7 @@ def main():
     with scratch_folder() as folder, ExitStack() as stack:
         url, bootstrap = arguments.postgres, arguments.bootstrap
         if not url:
-            postgres = Postgres(folder, ["max_replication_slots=60", "max_wal_senders=60", "fsync=off"])
+            postgres = Postgres(folder, ["max_replication_slots=60", "max_wal_senders=60", "max_connections=200"])
             stack.callback(postgres.stop)
             url = postgres.url
         if arguments.record:

@@ -215,8 +215,10 @@ def postgres_binaries():
 class Postgres:
     """A server with its data under `folder`. Each of `settings` has the form `name=value`."""
 
-    def __init__(self, folder, settings=()):
+    def __init__(self, folder, settings=(), server_binaries=None):
         self.binaries, self.folder = postgres_binaries(), folder
+        # A fetched version has no client programs.
+        server_binaries = server_binaries or self.binaries
         # Postgres does not run as root.
         self.user = None
         if os.geteuid() == 0:
@@ -227,7 +229,7 @@ class Postgres:
             shutil.chown(data, self.user)
         run(
             [
-                f"{self.binaries}/initdb",
+                f"{server_binaries}/initdb",
                 "--no-sync",
                 "--auth=trust",
                 "--username=postgres",
@@ -240,7 +242,7 @@ class Postgres:
         )
         (self.port,) = free_ports(1)
         command = [
-            f"{self.binaries}/postgres",
+            f"{server_binaries}/postgres",
             "-D",
             data,
             "-p",
