@@ -52,8 +52,8 @@ pub fn set_autocreate(config: &mut ConnectorConfig, mode: Autocreate) {
 }
 
 /// Records that a connector of the other kind reads the same publication, so that a new one must serve both.
-pub fn share_publication(config: &mut ConnectorConfig) {
-    config.kafka.shares_publication = true;
+pub fn share_publication(config: &mut ConnectorConfig, outboxes: Vec<crate::postgres::TableName>) {
+    config.kafka.shared_outboxes = Some(outboxes);
 }
 
 /// Whether the connector has a [`DebeziumOutbox`].

@@ -35,8 +35,8 @@ pub struct KafkaOptions {
     pub(crate) debezium: Option<DebeziumOutbox>,
     /// `publication.autocreate.mode` in the Debezium file of a table connector.
     pub(crate) table_autocreate: Option<Autocreate>,
-    /// Whether an outbox and a table connector both read the publication.
-    pub(crate) shares_publication: bool,
+    /// The outbox tables, if an outbox and a table connector both read the publication.
+    pub(crate) shared_outboxes: Option<Vec<crate::postgres::TableName>>,
     pub(crate) compression: Compression,
     /// Set while the connector runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
@@ -141,7 +141,7 @@ impl Default for KafkaOptions {
             value_converter: Converter::default(),
             debezium: None,
             table_autocreate: None,
-            shares_publication: false,
+            shared_outboxes: None,
             progress_topic_prefix: String::new(),
             max_request_size: None,
             transaction_timeout: Duration::ZERO,

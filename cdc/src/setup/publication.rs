@@ -9,9 +9,7 @@ use crate::preflight::slot;
 
 /// The statement that creates a publication for both an outbox and a table connector. Either may run it first.
 pub(crate) fn shared_statement(config: &ConnectorConfig) -> Option<String> {
-    if !config.kafka.shares_publication {
-        return None;
-    }
+    config.kafka.shared_outboxes.as_ref()?;
     Some(match config.autocreate().or(config.kafka.table_autocreate) {
         Some(Autocreate::AllTables) => statements::create_capture_publication_for_all(&config.publication),
         _ => statements::create_capture_publication(&config.publication),
@@ -24,7 +22,7 @@ pub(super) async fn create_if_shared(control: &Control, config: &ConnectorConfig
 
 /// The reason not to publish the tables now. PostgreSQL decodes each change with the publications of its own time, so a
 /// new publication cannot deliver the changes that wait in the slot.
-pub(super) async fn refusal(
+pub(crate) async fn refusal(
     client: &Client,
     config: &ConnectorConfig,
     catalog: &Catalog,
@@ -60,14 +58,15 @@ fn advice(config: &ConnectorConfig, others: &[String]) -> String {
             others.join(", ")
         )
     };
+    let init = if config.capture.is_enabled() { "`pillion cdc init --apply`" } else { "`pillion outbox init --apply`" };
     let repair = match config.delivery {
         Delivery::AtLeastOnce if config.capture.is_enabled() => "start once with --adopt-slot",
         Delivery::AtLeastOnce => "run `pillion outbox republish --from TIME`",
         _ => "run `pillion recover`",
     };
     format!(
-        "publication {publication} would be newer than the changes that wait in slot {slot}, and could not deliver them. \
-         {existing}, discard those changes with `SELECT pg_drop_replication_slot({})`, repeat this command, and then {repair}",
+        "publication {publication} cannot deliver the changes that wait in slot {slot}, because it did not have their tables. \
+         {existing}, discard those changes with `SELECT pg_drop_replication_slot({})`, run {init} without slot.start.lsn, and then {repair}",
         literal(slot)
     )
 }

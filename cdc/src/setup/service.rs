@@ -86,7 +86,7 @@ pub(crate) async fn publish(
         None if let Some(shared) = publication::shared_statement(config) => sql.push(shared),
         None if mode == Autocreate::AllTables => sql.push(statements::create_publication_for_all(name)),
         None => sql.push(statements::create_publication(name)),
-        Some(_) if mode == Autocreate::Filtered || config.kafka.shares_publication => {}
+        Some(_) if mode == Autocreate::Filtered || config.kafka.shared_outboxes.is_some() => {}
         // Debezium does not extend another program's publication either.
         Some(other) if other.publishes_updates || other.publishes_deletes => return Ok(false),
         Some(_) => {}

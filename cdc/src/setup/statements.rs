@@ -58,18 +58,28 @@ pub(super) fn create_publication(publication: &str) -> String {
 
 /// It covers a table from its first row. Only a superuser may create it, so other roles get an empty one.
 pub(super) fn create_publication_for_all(publication: &str) -> String {
-    format!("{}\n{}", try_for_all_tables(publication, "insert"), create_publication(publication))
+    format!("{}\n{}", try_for_all_tables(publication, "insert", "true"), create_publication(publication))
 }
 
-/// As [`create_publication_for_all`], with the operations that a table connector needs.
+/// As [`create_publication_for_all`], with the operations that a table connector needs. It is also empty if a table has no
+/// replica identity, because PostgreSQL would then reject that table's updates and deletes.
 pub(super) fn create_capture_publication_for_all(publication: &str) -> String {
-    format!("{}\n{}", try_for_all_tables(publication, ALL_OPERATIONS), create_capture_publication(publication))
+    let have_identities = "NOT EXISTS (SELECT FROM pg_class c
+      WHERE c.oid >= 16384 AND relkind = 'r' AND relpersistence = 'p' AND relreplident <> 'f' AND NOT EXISTS (SELECT FROM pg_index
+        WHERE indrelid = c.oid AND indimmediate AND (indisreplident OR indisprimary AND relreplident = 'd')))";
+    format!(
+        "{}\n{}",
+        try_for_all_tables(publication, ALL_OPERATIONS, have_identities),
+        create_capture_publication(publication)
+    )
 }
 
-fn try_for_all_tables(publication: &str, operations: &str) -> String {
+fn try_for_all_tables(publication: &str, operations: &str, condition: &str) -> String {
     do_block(&format!(
         "BEGIN
-  CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = '{operations}', publish_via_partition_root = true);
+  IF {condition} THEN
+    CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = '{operations}', publish_via_partition_root = true);
+  END IF;
 EXCEPTION WHEN insufficient_privilege OR duplicate_object THEN NULL;
 END",
         identifier(publication)

@@ -64,7 +64,7 @@ impl Connector {
     async fn shake_hands(&self, address: Arc<str>) -> Result<Arc<Connection>, ConnectionError> {
         // The token comes first, because a broker limits the time until a connection has authenticated.
         let login = self.login(&address).await?;
-        let resolved = addresses::resolve(self.security.destination(&address), self.connect_timeout()).await?;
+        let resolved = self.resolve(&address).await?;
         let attempts: Vec<_> = resolved.into_iter().map(|one| self.clone().open(address.clone(), one)).collect();
         let (connection, close_unless_ready) = addresses::first_success(&address, attempts).await?;
         if let Some((login, credentials)) = login.zip(self.security.credentials.as_ref()) {
@@ -76,6 +76,21 @@ impl Connector {
         self.verify_cluster(&connection).await?;
         close_unless_ready.keep();
         Ok(connection)
+    }
+
+    async fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, ConnectionError> {
+        let timeout = self.connect_timeout();
+        let Some(local) = self.security.local_address(address) else {
+            return addresses::resolve(address, timeout).await;
+        };
+        if self.security.tls.is_none() {
+            return addresses::resolve(local, timeout).await;
+        }
+        // The certificate identifies the broker, so the same settings work on its machine and on any other.
+        match tokio::join!(addresses::resolve(address, timeout), addresses::resolve(local, timeout)) {
+            (Ok(advertised), Ok(local)) => Ok([advertised, local].concat()),
+            (advertised, local) => local.or(advertised),
+        }
     }
 
     /// Connects to one address of a broker and learns its versions.

@@ -131,7 +131,7 @@ struct Redirect {
     local: String,
 }
 
-/// Makes connections to `advertised` go to `local`. TLS still verifies the advertised name.
+/// Makes connections to `advertised` go to `local`. With TLS, `advertised` is tried first, and its name is verified in either case.
 ///
 /// It is stored with the credentials because both belong to one listener, and are replaced together.
 pub fn redirect(config: &mut SecurityConfig, advertised: String, local: String) {
@@ -359,12 +359,9 @@ pub(crate) struct Security {
 }
 
 impl Security {
-    /// The address to connect to for a broker's `address`.
-    pub(crate) fn destination<'a>(&'a self, address: &'a str) -> &'a str {
-        match &self.redirect {
-            Some(redirect) if redirect.advertised == address => &redirect.local,
-            _ => address,
-        }
+    /// The other address at which the broker that advertises `address` can be reached.
+    pub(crate) fn local_address(&self, address: &str) -> Option<&str> {
+        self.redirect.as_ref().filter(|redirect| redirect.advertised == address).map(|redirect| &*redirect.local)
     }
 }
 

@@ -66,6 +66,7 @@ impl AccessFlags {
     /// and no configured credential may reach another cluster.
     pub(super) fn replace<'a>(
         &self,
+        process: &Process,
         clusters: impl Iterator<Item = (&'a mut Vec<String>, &'a mut SecurityConfig)>,
     ) -> Result<()> {
         let (mut client, mut address) = (SecurityConfig::default(), None);
@@ -90,6 +91,7 @@ impl AccessFlags {
             if let Some(address) = &address {
                 *servers = address.split(',').map(str::to_owned).collect();
             }
+            process.redirect(servers, security);
         }
         Ok(())
     }
@@ -119,6 +121,6 @@ pub(super) fn with_access(
         }
         all.push(config);
     }
-    access.replace(all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
+    access.replace(process, all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
     Ok(all)
 }

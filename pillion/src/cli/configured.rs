@@ -74,6 +74,7 @@ impl Configured {
             {
                 config.security = cluster.config.security.clone();
             }
+            configured.process.redirect(&mut config.bootstrap_servers, &mut config.security);
             if config.postgres.to_string() != nowhere && config.postgres.host() != UNSET_HOST {
                 configured.connectors.push((name, config));
             }
@@ -117,5 +118,6 @@ pub(super) fn find_cluster(
             direct(process, &mut client.bootstrap_servers, &mut client.security);
         }
     }
+    process.redirect(&mut client.bootstrap_servers, &mut client.security);
     Ok(cluster)
 }

@@ -130,8 +130,10 @@ impl ConnectorsFlags {
         let (mut configuration, process) = (Configuration::read(layers, parts)?, self.process());
         configuration.direct_connectors(|servers, security| self.access.direct(&process, servers, security));
         let mut chosen = listed(configuration, self.source.connector.as_deref());
-        self.access
-            .replace(chosen.iter_mut().map(|one| (&mut one.config.bootstrap_servers, &mut one.config.security)))?;
+        self.access.replace(
+            &process,
+            chosen.iter_mut().map(|one| (&mut one.config.bootstrap_servers, &mut one.config.security)),
+        )?;
         Ok(chosen)
     }
 

@@ -198,8 +198,10 @@ fn share_publications(connectors: &mut [Connector]) -> Vec<String> {
     for index in 0..connectors.len() {
         let own = &connectors[index];
         let is_outbox = !own.config.capture.is_enabled();
-        let mut of_other_kind = connectors.iter().filter(|it| it.config.capture.is_enabled() == is_outbox);
-        let Some(other) = of_other_kind.find(|it| location(&it.config) == location(&own.config)) else { continue };
+        let sharing = || connectors.iter().filter(|it| location(&it.config) == location(&own.config));
+        let Some(other) = sharing().find(|it| it.config.capture.is_enabled() == is_outbox) else { continue };
+        let outboxes =
+            sharing().filter(|it| !it.config.capture.is_enabled()).flat_map(|it| it.config.tables.clone()).collect();
         if is_outbox && !own.has_named_publication {
             problems.push(format!(
                 "connector {}: publication {} is the default one of the outbox connector {}; give the table connector \
@@ -209,7 +211,7 @@ fn share_publications(connectors: &mut [Connector]) -> Vec<String> {
                 own.name()
             ));
         }
-        pillion_cdc::internal::share_publication(&mut connectors[index].config);
+        pillion_cdc::internal::share_publication(&mut connectors[index].config, outboxes);
     }
     problems
 }

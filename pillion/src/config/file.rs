@@ -59,6 +59,8 @@ pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
             Some(Ok(table)) if table.is_empty() && has_extension("json") => {
                 return Err(format!("{name} is empty; export the connector's JSON again, or remove the file"));
             }
+            // A JSON array of one name is also the header of a TOML table.
+            Some(Ok(_)) if has_extension("json") && !text.contains('=') => return Ok((Format::ConnectJson, text)),
             Some(Ok(table)) => return Ok((Format::Toml(table), text)),
             Some(Err(_))
                 if text.lines().any(|line| line.trim().starts_with("kind:") && line.contains("KafkaConnector")) =>

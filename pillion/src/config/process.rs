@@ -22,6 +22,8 @@ pub(crate) struct Process {
 
 struct Listener {
     address: String,
+    /// The address of its socket on this machine.
+    local: String,
     advertised: Option<String>,
     /// `None` if the configuration has no credentials for it.
     security: Option<SecurityConfig>,
@@ -53,6 +55,13 @@ impl Process {
         self.listeners.iter().any(|listener| listener.address == address)
     }
 
+    /// Lets a client of one of its listeners bypass the advertised address. Call it after the credentials have been chosen.
+    pub(crate) fn redirect(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+        if let Some(listener) = self.listeners.iter().find(|listener| *servers == [listener.address.as_str()]) {
+            listener.direct(servers, security);
+        }
+    }
+
     /// Points a client without `bootstrap.servers` at the first listener that it can use. Returns false if there is
     /// none, because it lacks credentials.
     pub(crate) fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) -> bool {
@@ -78,13 +87,14 @@ impl Listener {
     fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) {
         *servers = vec![self.address.clone()];
         if let Some(advertised) = &self.advertised {
-            pillion_client::internal::redirect(security, advertised.clone(), self.address.clone());
+            pillion_client::internal::redirect(security, advertised.clone(), self.local.clone());
         }
     }
 
     fn of(listener: &ListenerConfig, said: &Said) -> Option<Self> {
         let (_, protocol) = security::protocols(&said.plain).into_iter().find(|(name, _)| *name == listener.name)?;
-        let mut address = connectable(&listener.bind)?;
+        let local = connectable(&listener.bind)?;
+        let mut address = local.clone();
         let port = address.rsplit_once(':')?.1.parse().ok()?;
         let advertised = listener.advertised.as_ref().map(|advertised| address::with_port(advertised, port));
         // The certificate is for the advertised name.
@@ -97,6 +107,7 @@ impl Listener {
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         Some(Self {
             address,
+            local,
             advertised,
             security: client(protocol, &|key| given(&format!("{prefix}{key}")).or_else(|| given(key))),
         })

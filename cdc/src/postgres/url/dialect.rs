@@ -26,7 +26,8 @@ const ALIASES: [(&str, &str); 8] = [
 ];
 
 /// Parameters that [`translate`] interprets.
-const INTERPRETED: &str = "ssl requiressl sslfactory targetServerType loadBalanceHosts loginTimeout currentSchema";
+const INTERPRETED: &str =
+    "ssl requiressl sslfactory targetServerType loadBalanceHosts loginTimeout currentSchema useSSL";
 
 /// Prisma's own parameters. Those that [`translate`] does not interpret tune its pool and have no effect here.
 const PRISMA: &str = "schema sslaccept connection_limit pool_timeout socket_timeout pgbouncer statement_cache_size \
@@ -101,6 +102,8 @@ pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {
                 "{name} in the PostgreSQL URL does not select the outbox table; name the schema in table.include.list, as in {}.outbox",
                 printable(value)
             )),
+            ("useSSL", _) if value == "false" => ignored_names.push(name),
+            ("useSSL", _) => return Err(invalid("useSSL belongs to MySQL's driver; use sslmode")),
             _ if ignored::contains(name) => ignored_names.push(name),
             _ => {}
         }

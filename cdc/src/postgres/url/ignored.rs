@@ -13,22 +13,23 @@ const NAMES: [&str; 10] = [
      quoteReturningIdentifiers readOnly readOnlyMode receiveBufferSize reWriteBatchedInserts sendBufferSize socketTimeout \
      sslResponseTimeout stringtype tcpKeepAlive tcpNoDelay unknownLength",
     // MySQL's JDBC driver, whose parameters are often copied into PostgreSQL URLs
-    "allowMultiQueries autoReconnect cachePrepStmts characterEncoding createDatabaseIfNotExist rewriteBatchedStatements \
+    "allowMultiQueries allowPublicKeyRetrieval autoReconnect cachePrepStmts characterEncoding createDatabaseIfNotExist rewriteBatchedStatements \
      serverTimezone useTimezone useUnicode zeroDateTimeBehavior",
     // asyncpg, psycopg, SQLAlchemy and Django
     "async_fallback atomic_requests autocommit command_timeout conn_health_checks conn_max_age \
      disable_server_side_cursors max_cacheable_statement_size max_cached_statement_lifetime \
      max_inactive_connection_lifetime max_overflow max_size min_size pool_pre_ping pool_recycle pool_size \
      prepared_statement_cache_size",
-    // Prisma, and the label in Supabase's pooled URLs
-    "connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout statement_cache_size supa",
+    // Prisma, and the labels in Supabase's pooled URLs
+    "connection_limit max_connection_lifetime max_idle_connection_lifetime pgbouncer pool_timeout statement_cache_size supa \
+     workaround",
     // Doctrine
     "charset persistent serverVersion",
     // Active Record and Sequel
     "advisory_locks checkout_timeout encoding idle_timeout max_connections min_connections min_messages pool \
-     prepared_statements reaping_frequency reconnect schema_search_path",
-    // pgx, pq, sqlx and golang-migrate
-    "binary_parameters default_query_exec_mode description_cache_capacity disable_prepared_binary_result \
+     prepared_statements reaping_frequency reconnect schema_search_path variables[lock_timeout] variables[statement_timeout]",
+    // pgx, pq, Bun, sqlx and golang-migrate
+    "binary_parameters default_query_exec_mode description_cache_capacity dial_timeout disable_prepared_binary_result \
      pool_health_check_period pool_max_conn_idle_time pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conns \
      pool_min_conns pool_min_idle_conns prefer_simple_protocol statement_cache_capacity statement_cache_mode \
      x-migrations-table x-migrations-table-quoted x-multi-statement x-statement-timeout",

@@ -43,8 +43,11 @@ pub(super) fn split(text: &str) -> Result<Parts, PostgresUrlError> {
 fn dialect_of(scheme: &str) -> Result<Dialect, PostgresUrlError> {
     match scheme.split_once('+') {
         None if matches!(scheme, "postgres" | "postgresql") => Ok(Dialect::Libpq),
-        // Django, Laravel and Doctrine name their database backends in the scheme.
-        None if matches!(scheme, "postgis" | "psql" | "pgsql" | "pdo-pgsql") => Ok(Dialect::Libpq),
+        // Several frameworks name their driver in the scheme.
+        None if matches!(scheme, "postgis" | "psql" | "pgsql" | "pdo-pgsql" | "ecto" | "pgx" | "pgx5" | "asyncpg") => {
+            Ok(Dialect::Libpq)
+        }
+        None if scheme == "r2dbc:postgresql" => Ok(Dialect::Jdbc),
         Some(("postgres" | "postgresql", _driver)) => Ok(Dialect::SqlAlchemy),
         _ if scheme.starts_with(['"', '\'']) => Err(invalid("it starts with a quotation mark; remove the quotes")),
         _ if scheme.starts_with("prisma") => {

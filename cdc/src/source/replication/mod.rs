@@ -12,7 +12,6 @@ mod watchdog;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
@@ -133,7 +132,7 @@ impl PostgresSource {
             tables,
             captured,
             synchronous: parking_lot::Mutex::default(),
-            has_lost_rows: false.into(),
+            pending_gap: parking_lot::Mutex::default(),
         });
         PostgresSource {
             config: Arc::new(config.clone()),
@@ -207,15 +206,21 @@ impl PostgresSource {
         for table in catalog.tables.iter().filter(|table| table.root().published.is_none()) {
             let former = self.shared.tracker.lock().await.last_published(table.name());
             let outcome = recreated::publish(control, &self.config, table, former).await?;
-            self.shared.has_lost_rows.fetch_or(outcome == recreated::Outcome::PublishedWithGap, Ordering::Relaxed);
+            if let recreated::Outcome::Published { risk: Some(cause) } = outcome {
+                self.note_gap(cause);
+            }
             has_added |= outcome != recreated::Outcome::Unchanged;
         }
         Ok(has_added)
     }
 
-    /// Whether a recreated outbox may have lost rows since the last call.
-    pub(super) fn take_lost_rows(&self) -> bool {
-        self.shared.has_lost_rows.swap(false, Ordering::Relaxed)
+    /// Keeps the cause of a gap until a session has read the stored progress, to which it is then added.
+    pub(super) fn note_gap(&self, cause: &'static str) {
+        *self.shared.pending_gap.lock() = Some(cause);
+    }
+
+    pub(super) fn take_gap(&self) -> Option<&'static str> {
+        self.shared.pending_gap.lock().take()
     }
 
     async fn yield_to_recovery(&self, control: &Control) -> Result<(), ReplicationError> {

@@ -1,7 +1,7 @@
 //! Publishes an outbox table that the service has dropped and created again, as an ORM may do at each start.
 //!
 //! A publication that names its tables loses a dropped one, and the stream omits the new table's rows until it is added. So one
-//! transaction locks the table, adds it, and deletes and inserts the rows that it has. They then arrive once and in order.
+//! transaction locks the table, adds it, and deletes and inserts the rows that it has. They then precede all later rows.
 //!
 //! A table that may be a copy of the former one is left to an operator, because its rows have been published.
 
@@ -23,6 +23,10 @@ use crate::source::{ReplicationError, of_control};
 const TABLE_BYTES_MAX: i64 = 16 << 20;
 /// A shorter id may come from a sequence, which starts again in the new table.
 const UNIQUE_ID_BYTES: usize = 16;
+
+const DELETED_ROWS: &str = "rows of the new outbox table may have been deleted before it joined the publication; only the service can write them again";
+const UNCLEAR_ORDER: &str =
+    "the first events of the new outbox table may be out of order, because it has no identity column";
 
 /// Returns a row if the role may add table `$1` to publication `$2`, and the table is new: the former table `$4` is gone, or
 /// else the table is newer than the changes of slot `$3`. A system column keeps the `xmin` of the table's creation. A rename
@@ -48,9 +52,10 @@ const CONTENTS: &str = "select pg_relation_size(c.oid) = 0, pg_table_size(c.oid)
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Unchanged,
-    Published,
-    /// It was added, but some of its rows may have been deleted before that.
-    PublishedWithGap,
+    /// It was added. `risk` describes what may have happened to its earlier rows.
+    Published {
+        risk: Option<&'static str>,
+    },
 }
 
 /// Whether the settings allow it. `former` is the table of the same name that this process has seen in the publication.
@@ -163,39 +168,70 @@ impl Candidate<'_> {
         if !is_empty && (is_too_large || has_other_effects || self.is_copy(last_id).await?) {
             return Ok(Outcome::Unchanged);
         }
-        let has_gap = has_deleted_rows(client, table).await?;
+        let mut risk = has_deleted_rows(client, table).await?.then_some(DELETED_ROWS);
         client
             .batch_execute(&format!("ALTER PUBLICATION {} ADD TABLE {name}", identifier(&config.publication)))
             .await?;
         if !is_empty {
-            self.rewrite_rows(contents.try_get(3)?).await?;
+            let (order, is_certain) = self.order().await?;
+            if !is_certain {
+                risk.get_or_insert(UNCLEAR_ORDER);
+            }
+            self.rewrite_rows(contents.try_get(3)?, &order).await?;
         }
-        Ok(if has_gap { Outcome::PublishedWithGap } else { Outcome::Published })
+        Ok(Outcome::Published { risk })
     }
 
-    /// Whether the table has the last published event. After a drop that this process has seen, a short id counts only if the
-    /// transaction that created the table has written it.
+    /// Whether the table was filled before it got its primary key, as by a dump, or has the last published event. After a drop
+    /// that this process has seen, a short id counts only if it was written together with the table or with other rows.
     async fn is_copy(&self, last_id: Option<&str>) -> Result<bool, ControlError> {
-        let Some(id) = last_id else { return Ok(false) };
-        let is_conclusive = id.len() >= UNIQUE_ID_BYTES || self.former.is_none();
+        let is_conclusive = last_id.is_some_and(|id| id.len() >= UNIQUE_ID_BYTES) || self.former.is_none();
         let query = format!(
-            "select from {} o join pg_attribute created on created.attrelid = o.tableoid and created.attnum = -1
-             where o.{}::text = $1 and ({is_conclusive} or o.xmin = created.xmin) limit 1",
-            self.table.name().quoted(),
-            identifier(&self.config.router.event_id)
+            "select from {name} o join pg_constraint key on key.conrelid = o.tableoid and key.contype = 'p'
+             where o.xmin = key.xmin and o.cmin::text::int8 < key.cmin::text::int8
+                or o.{id}::text = $1 and ({is_conclusive} or o.xmin = key.xmin
+                    or (select count(*) > 1 from {name} batch where batch.xmin = o.xmin and batch.cmin = o.cmin))
+             limit 1",
+            name = self.table.name().quoted(),
+            id = identifier(&self.config.router.event_id)
         );
-        Ok(self.client.query_opt(&query, &[&id]).await?.is_some())
+        Ok(self.client.query_opt(&query, &[&last_id]).await?.is_some())
     }
 
-    async fn rewrite_rows(&self, columns: &str) -> Result<(), ControlError> {
+    /// SQL for the order in which the rows were written, and whether that is certain for each key.
+    ///
+    /// Without a column for it, rows in one page are in the order of their insertion, unless an update has moved one and left
+    /// a hole. A later row may go to an earlier page, so across pages the transactions' order has to agree.
+    async fn order(&self) -> Result<(String, bool), ControlError> {
+        const BY_TRANSACTION: &str = "age(xmin) desc, cmin::text::int8, ctid";
         let chronology = Chronology::read(self.client, self.table.name(), &self.config.router).await?;
         let exact_time = if chronology.has_exact_times() { chronology.insert_time() } else { None };
-        let first = chronology.sequence().or(exact_time).map_or(String::new(), |column| column.quoted() + ",");
-        let name = self.table.name().quoted();
+        if let Some(column) = chronology.sequence().or(exact_time) {
+            return Ok((format!("{}, {BY_TRANSACTION}", column.quoted()), true));
+        }
+        let key_name = &self.config.router.event_key;
+        let key = if self.table.attribute(key_name).is_some() { identifier(key_name) } else { "ctid".to_owned() };
         let query = format!(
-            "select array(select ctid from {name} order by {first} age(xmin) desc, cmin::text::int8, ctid)::text"
+            "select bool_and(page = 0) is true, bool_or(previous > tuple) is true, bool_or(follows_hole and has_siblings) is true
+             from (select ctid as tuple, (ctid::text::point)[0] as page,
+                    (ctid::text::point)[1] > row_number() over (partition by (ctid::text::point)[0] order by ctid) as follows_hole,
+                    count({key}) over (partition by {key}::text) > 1 as has_siblings,
+                    lag(ctid) over (partition by coalesce({key}::text, ctid::text) order by {BY_TRANSACTION}) as previous
+                 from {}) places",
+            self.table.name().quoted()
         );
-        let order: String = self.client.query_one(&query, &[]).await?.try_get(0)?;
+        let row = self.client.query_one(&query, &[]).await?;
+        let is_one_page: bool = row.try_get(0)?;
+        let orders_differ: bool = row.try_get(1)?;
+        let may_have_moved: bool = row.try_get(2)?;
+        let order = if is_one_page { "ctid" } else { BY_TRANSACTION };
+        Ok((order.to_owned(), !may_have_moved && (is_one_page || !orders_differ)))
+    }
+
+    async fn rewrite_rows(&self, columns: &str, order: &str) -> Result<(), ControlError> {
+        let name = self.table.name().quoted();
+        let query = format!("select array(select ctid from {name} order by {order})::text");
+        let tuples: String = self.client.query_one(&query, &[]).await?.try_get(0)?;
         // A savepoint gives the rows a later transaction id than the publication's entry, which shows pruning that they are streamed.
         self.client.batch_execute("SAVEPOINT rewrite").await?;
         let rewrite = format!(
@@ -205,7 +241,7 @@ impl Candidate<'_> {
              LEFT JOIN unnest($1::tid[]) WITH ORDINALITY places (pillion_tuple, pillion_place) USING (pillion_tuple)
              ORDER BY pillion_place"
         );
-        self.client.execute(&rewrite, &[&order]).await?;
+        self.client.execute(&rewrite, &[&tuples]).await?;
         Ok(())
     }
 }

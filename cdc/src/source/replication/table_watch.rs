@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 use super::LOG_TARGET;
-use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, TableSet, TableTracker, is_named};
+use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, Selector, TableSet, TableTracker, is_named};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::captured::{self, Problem, Scope};
@@ -20,6 +20,7 @@ use crate::preflight::{CheckFailure, slot_state};
 use crate::publish::inspection::has_published;
 use crate::setup::{self, Plan};
 use crate::source::{ReplicationError, of_control};
+use crate::status::StartStage;
 
 /// The longest time that is spent on adding tables to the publication, before a session and in one check during it.
 const PREPARE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -34,6 +35,8 @@ pub(super) struct TableWatch {
     tracker: TableTracker,
     selection: watch::Sender<Selection>,
     has_started: bool,
+    /// Whether it adds the tables that only a pattern selects: with `auto.init`, or after it has set a new database up.
+    adds_matches: bool,
     /// The tables whose changes are ignored, by OID. A dropped one stays, because the stream may still have its changes.
     unsuitable: BTreeMap<u32, TableName>,
     /// Whether `auto.init` has yet to add tables, because they were locked or its time ran out.
@@ -48,7 +51,16 @@ impl TableWatch {
     pub(super) fn new(config: &ConnectorConfig, selection: watch::Sender<Selection>) -> TableWatch {
         let (has_started, unsuitable, has_pending, warnings) = Default::default();
         let tracker = captured::tracker(config);
-        TableWatch { tracker, selection, has_started, unsuitable, has_pending, is_unchecked: true, warnings }
+        TableWatch {
+            tracker,
+            selection,
+            has_started,
+            adds_matches: config.auto_init,
+            unsuitable,
+            has_pending,
+            is_unchecked: true,
+            warnings,
+        }
     }
 
     /// Prepares a session. Only on a primary may it create the publication and the slot. Returns the slot's failure if
@@ -62,6 +74,7 @@ impl TableWatch {
         let client = control.client();
         if is_primary && !self.has_started && may_create(control, config).await.map_err(of_control)? {
             self.auto_init(control, config).await?;
+            self.adds_matches = true;
         }
         match captured::slot(client, &config.slot).await.map_err(of_control)? {
             Some((failure @ CheckFailure::SlotSynced { .. }, _)) => return Ok(Some(failure)),
@@ -72,6 +85,14 @@ impl TableWatch {
                 return Err(not_ready(&fatal(&problems, is_first_start)));
             }
             None => {}
+        }
+        if config.slot_start_lsn.is_some() && config.status.snapshot().sessions == 0 {
+            let tables = self.tracker.reload(client).await.map_err(of_control)?;
+            if let Some(refusal) =
+                setup::publication::refusal(client, config, &tables.catalog).await.map_err(of_control)?
+            {
+                return Err(ReplicationError::Halted(refusal));
+            }
         }
         let problems = self.review(control, config, PREPARE_TIME_MAX).await.map_err(of_control)?;
         if !problems.is_empty() {
@@ -246,7 +267,12 @@ impl TableWatch {
     ) -> Result<bool, ControlError> {
         let (publication, mut has_added) = (&config.publication, false);
         let unpublished = problems.iter().filter(|problem| problem.is_fixed_by_setup()).filter_map(Problem::left_out);
+        let outboxes = Selector::new(config.kafka.shared_outboxes.as_deref().unwrap_or_default());
         for table in unpublished.filter_map(|oid| self.tracker.tables().table(oid)) {
+            // An outbox's own connector adds it, together with its first rows.
+            if outboxes.matches(table.name()) || !(self.adds_matches || is_named(&config.tables, table.name())) {
+                continue;
+            }
             if Instant::now() >= deadline {
                 self.has_pending = true;
                 break;
@@ -284,10 +310,12 @@ async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool,
 }
 
 fn may_add_tables(config: &ConnectorConfig, tables: &TableSet) -> bool {
+    // Adding a table at a takeover would hide that the publication lacks its waiting changes.
+    let is_taking_over = config.takes_slot_over() && config.status.start_stage() != StartStage::Committed;
     match config.kafka.table_autocreate {
         // In this mode, Debezium also extends a publication that it has not created.
-        Some(Autocreate::Filtered) => true,
-        Some(Autocreate::AllTables) => setup::may_extend(tables),
+        Some(Autocreate::Filtered) if !is_taking_over => true,
+        Some(Autocreate::AllTables) if !is_taking_over => setup::may_extend(tables),
         _ => config.auto_init && setup::may_extend(tables),
     }
 }

@@ -8,7 +8,7 @@
 //! catalog queries.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -24,7 +24,7 @@ use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
 use crate::postgres::{Control, ControlError, Lsn};
-use crate::preflight;
+use crate::preflight::{self, CheckFailure};
 use crate::source::ReplicationError;
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -45,8 +45,8 @@ pub(super) struct SourceState {
     pub(super) captured: watch::Receiver<Selection>,
     /// How `synchronous_standby_names` matched the connector at the last check, so that it is logged once.
     pub(super) synchronous: parking_lot::Mutex<Option<preflight::Synchronous>>,
-    /// Whether a recreated outbox may have lost rows before it joined the publication. The next session reports that.
-    pub(super) has_lost_rows: AtomicBool,
+    /// The cause of a gap that was found before a session began.
+    pub(super) pending_gap: parking_lot::Mutex<Option<&'static str>>,
 }
 
 /// The handle of a [`Monitor`]'s task. Dropping it ends the task.
@@ -299,7 +299,13 @@ impl Monitor {
                 break;
             }
         }
-        Ok(failure.map(|failure| failure.to_string()))
+        Ok(failure.map(|failure| match failure {
+            // The next session may add a recreated table by itself, and otherwise fails with the advice.
+            CheckFailure::NoTable { table } | CheckFailure::NotPublished { table, .. } => {
+                format!("table {table} has left the publication, so the outbox is checked again")
+            }
+            failure => failure.to_string(),
+        }))
     }
 
     /// Moves the slot, which the stream has just released, to a position that was committed. After a failure the next

@@ -112,9 +112,7 @@ impl ReplicationSource for SnapshotSource {
         // Whoever made it did not make it with a snapshot.
         server.slot.is_new &= !self.options.publish_existing;
         let slot_begins = Lsn::ZERO;
-        let mut session = self.session(None, Some(stream), slot_begins);
-        session.has_missed_rows = std::mem::take(&mut self.service.has_missed_rows);
-        Ok((server, session))
+        Ok((server, self.session(None, Some(stream), slot_begins)))
     }
 
     async fn until_free(&mut self) {
@@ -212,15 +210,12 @@ impl ReplicationSession for SnapshotSession {
 
     fn resume_at(&mut self, progress: &Progress) {
         let gap = self.options.status.progress().gap();
-        if self.source.take_lost_rows() {
-            gap.accept("rows of the new outbox table may have been deleted before it joined the publication; only the service can write them again".to_owned());
+        if let Some(cause) = self.source.take_gap() {
+            gap.accept(cause.to_owned());
             gap.request_commit();
         }
-        if self.has_missed_rows && self.pending.is_some() {
+        if self.has_missed_rows {
             gap.accept("rows of the new outbox table may have been deleted before its snapshot; only the service can write them again".to_owned());
-        } else if self.has_missed_rows {
-            gap.accept("a new outbox table was written to before it could be added to the publication".to_owned());
-            gap.request_commit();
         }
         if let Some(pending) = self.pending.take() {
             let (source, committed) = (self.source.clone(), self.committed.subscribe());

@@ -10,7 +10,7 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError};
 use crate::preflight;
 use crate::publish::inspection;
-use crate::setup::{self, service};
+use crate::setup::{self, publication, service};
 use crate::source::polling::identity;
 use crate::source::replication::{PostgresSource, is_standby, recreated};
 use crate::source::{ReplicationError, of_control};
@@ -19,8 +19,6 @@ use crate::source::{ReplicationError, of_control};
 pub(super) struct ServiceOutbox {
     /// The rows of a table that is newer than the connector are published whatever `snapshot` says.
     was_absent: bool,
-    /// Whether a table was written to before it joined the publication of an existing slot.
-    pub(super) has_missed_rows: bool,
     pub(super) is_retry: bool,
 }
 
@@ -69,6 +67,12 @@ impl ServiceOutbox {
         let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await.map_err(of_control)?;
         self.was_absent =
             !has_slot && (self.was_absent || is_awaited(&control, config, &catalog).await.map_err(of_control)?);
+        if config.takes_slot_over()
+            && config.status.snapshot().sessions == 0
+            && let Some(refusal) = publication::refusal(control.client(), config, &catalog).await.map_err(of_control)?
+        {
+            return Err(ReplicationError::Halted(refusal));
+        }
         if has_slot && source.publish_recreated(&control, &catalog).await? {
             return Ok(false);
         }
@@ -78,7 +82,9 @@ impl ServiceOutbox {
             let fix = "Have an administrator run the SQL that `pillion outbox init` prints with the same --config";
             ReplicationError::Lost(format!("publication {name} cannot be set up: {reason}. {fix}").into())
         })?;
-        self.has_missed_rows |= has_slot && was_written;
+        if has_slot && was_written {
+            source.note_gap("a new outbox table was written to before it could be added to the publication");
+        }
         if has_slot || self.was_absent || config.source_options.snapshot == SnapshotMode::Initial {
             return Ok(!has_slot);
         }

@@ -52,11 +52,8 @@ fn check_connectors(all: &Configuration, broker: &pillion_broker::BrokerConfig) 
     let mut problems = Vec::new();
     for connector in &all.connectors {
         let mut failures = pillion_cdc::internal::foreseen_failures(&connector.config);
-        if connector.uses_own_broker {
-            let conflicts = super::conflicts::find(&connector.config, broker).into_iter();
-            failures.extend(
-                conflicts.map(|it| format!("{it}. If it publishes to another cluster, name that with --bootstrap")),
-            );
+        for conflict in super::conflicts::find(connector, broker) {
+            failures.push(format!("{conflict}. If it publishes to another cluster, name that with --bootstrap"));
         }
         for failure in failures {
             let message = format!("connector {} would not publish: {failure}", connector.name());

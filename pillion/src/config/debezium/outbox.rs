@@ -37,7 +37,10 @@ pub(in crate::config) fn apply(settings: &Settings, config: &mut ConnectorConfig
         Some(_) => Autocreate::Disabled,
     };
     if config.capture.is_enabled() {
-        return pillion_cdc::internal::set_autocreate(config, autocreate);
+        if value(crate::config::keys::AUTO_INIT).as_deref() != Some("false") {
+            pillion_cdc::internal::set_autocreate(config, autocreate);
+        }
+        return;
     }
     let column_options =
         COLUMN_OPTIONS.into_iter().filter_map(|key| Some((&key[PREFIX.len()..], value(key)?))).collect();

@@ -27,6 +27,11 @@ pub(in crate::config) fn json(text: &str) -> Result<Pairs, String> {
     let document = serde_json::from_str(text)
         .map_err(|error| format!("invalid JSON: {error}{}; {expected}", last_key(text, &error)))?;
     let Value::Object(mut members) = document else { return Err(expected.to_owned()) };
+    if members.contains_key("error_code") {
+        return Err(
+            "it is an error response of Kafka Connect; export the connector again with `curl --fail`".to_owned()
+        );
+    }
     members.retain(|key, _| !is_comment(key));
     if let Some(config) = members.remove("config") {
         let Value::Object(mut config) = config else { return Err(expected.to_owned()) };

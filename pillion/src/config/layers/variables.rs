@@ -22,7 +22,11 @@ pub(crate) fn use_variables(variables: BTreeMap<String, String>) -> bool {
 
 impl Layers {
     pub(super) fn add_expanded(&mut self, key: String, text: String, origin: &Origin) {
-        self.add(&key, expand(&text, value_of), origin.clone());
+        // Parameters may follow a variable that holds a URL, so its trailing newline would end up inside the value.
+        let without_newline = |name: &str| Some(value_of(name)?.trim_end_matches(['\r', '\n']).to_owned());
+        let starts_with_url = key.ends_with(keys::POSTGRES_URL) && text.starts_with("${");
+        let value = if starts_with_url { expand(&text, without_newline) } else { expand(&text, value_of) };
+        self.add(&key, value, origin.clone());
         self.templates.insert(key, text);
     }
 

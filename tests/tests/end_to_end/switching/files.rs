@@ -40,7 +40,9 @@ async fn the_check_names_what_would_keep_a_file_from_publishing() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_or_truncated_json_file_is_named_and_an_empty_toml_file_is_valid() -> Result<()> {
     let files = tempfile::tempdir()?;
-    for text in ["", " \r\n", "\u{feff}", "{", r#"{"name": "a", "config": {"#, r#"{"error_code": 404}"#] {
+    for text in
+        ["", " \r\n", "\u{feff}", "{", r#"["outbox"]"#, r#"{"name": "a", "config": {"#, r#"{"error_code": 404}"#]
+    {
         std::fs::write(files.path().join("payments.json"), text)?;
         let (_, report, _) = Pillion::new("config check --config").arg(files.path()).output().await?;
         assert!(report.starts_with("problem: ") && report.contains("payments.json"), "{text:?}: {report}");
@@ -66,5 +68,14 @@ async fn the_connector_and_commands_reach_a_broker_whose_advertised_port_is_mapp
     let variables = [("PILLION_LISTENERS", listener.as_str()), ("PILLION_UI_LISTEN", running.console().await?)];
     let report = Pillion::new("doctor --config").arg(&file).envs(variables).succeed().await?;
     assert!(report.contains("missing topics can be created"), "{report}");
+    let credentials = files.path().join("client.properties");
+    std::fs::write(&credentials, "security.protocol=PLAINTEXT")?;
+    Pillion::new("outbox audit --config")
+        .arg(&file)
+        .arg("--command-config")
+        .arg(credentials)
+        .envs(variables)
+        .succeed()
+        .await?;
     running.terminate().await
 }

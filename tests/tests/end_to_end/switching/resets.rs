@@ -58,9 +58,18 @@ async fn auto_init_gets_every_row_of_a_recreated_outbox_whose_ids_start_again() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_outbox_is_reported_if_it_is_a_copy_has_lost_rows_or_cannot_be_rewritten() -> Result<()> {
+    let of_one_key = "INSERT INTO outbox (aggregateid, payload) SELECT 'k', generate_series(2, 4)";
     let referenced = "CREATE TABLE notes (id uuid REFERENCES outbox ON DELETE CASCADE)";
     for (contents, words) in [
         ("INSERT INTO outbox TABLE saved".to_owned(), "connector-failed"),
+        (
+            format!(
+                "ALTER TABLE outbox DROP CONSTRAINT outbox_pkey; {} ALTER TABLE outbox ADD PRIMARY KEY (id)",
+                event("0")
+            ),
+            "connector-failed",
+        ),
+        (format!("{of_one_key}; UPDATE outbox SET at = now() WHERE payload = '3'"), "may be out of order"),
         (event("2") + referenced, "connector-failed"),
         (event("2") + "DELETE FROM outbox", "deleted before it joined"),
     ] {

@@ -111,3 +111,34 @@ async fn a_standby_reports_a_pillion_on_its_slot_only_if_that_publishes_elsewher
     assert_eq!(standby.get("/problemz").await?.status, 200);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_takeover_adds_no_table_to_the_wrong_publication() -> Result<()> {
+    let files = tempfile::tempdir()?;
+    let (server, offset) = left_by_debezium(18).await?;
+    let client = server.connect().await?;
+    client.batch_execute("CREATE PUBLICATION wrong").await?;
+    let broker = Pillion::server("broker").start().await?;
+    let lines = format!("{offset} publication.name=wrong publication.autocreate.mode=filtered");
+    for file in [write(&files, "orders", &server, &lines)?, write_products(&files, &server, &lines)?] {
+        let refusal = broker.cli("cdc --set ui.listen=none --config").arg(file).fail().await?;
+        assert!(refusal.contains("the tables are in dbz_publication"), "{refusal}");
+    }
+    assert!(client.query("SELECT FROM pg_publication_rel", &[]).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_connector_with_a_slot_adds_no_table_that_only_a_pattern_selects() -> Result<()> {
+    let files = tempfile::tempdir()?;
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    client.batch_execute("CREATE TABLE products (id int PRIMARY KEY); INSERT INTO products VALUES (1)").await?;
+    let file = write_products(&files, &server, "")?;
+    Pillion::new("cdc init --apply --config").arg(&file).succeed().await?;
+    client.batch_execute("CREATE TABLE users (password text PRIMARY KEY)").await?;
+    let mut running = run(&file).set(["table.include.list=public.*"]).start().await?;
+    read(&running, "shop.public.products", 1).await?;
+    assert_eq!(client.query("SELECT FROM pg_publication_rel", &[]).await?.len(), 1);
+    running.terminate().await
+}
