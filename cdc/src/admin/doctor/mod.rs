@@ -279,6 +279,13 @@ impl Found {
             self.of(failure.check(), Verdict::Failed, failure.to_string());
         }
         match config.capture.is_enabled() {
+            // The usual advice, to publish the tables, would skip the changes that wait in the slot.
+            _ if let Some(refusal) = start::takeover_refusal(client, config).await? => {
+                self.of(Check::Publication, Verdict::Failed, refusal);
+                for check in [Check::Tables, Check::Columns, Check::Slot] {
+                    self.of(check, Verdict::Skipped, "the publication check failed".to_owned());
+                }
+            }
             true => self.captured(client, config).await?,
             false => self.outbox(client, config).await?,
         }

@@ -4,14 +4,16 @@ use pillion_trace_context::causes;
 
 use super::{Finding, Verdict};
 use crate::admin::holder::reader;
+use crate::catalog::Catalog;
 use crate::config::{Autocreate, ConnectorConfig, Delivery, SnapshotMode, SourceMode};
 use crate::connector::start::{choices, same_capture, start_lsn, start_position};
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
-use crate::postgres::{Control, ControlError, Lsn, ServerIdentity, SlotPosition, TableName, ask};
+use crate::postgres::{Client, Control, ControlError, Lsn, ServerIdentity, SlotPosition, TableName, ask};
 use crate::preflight::{Check, CheckFailure, captured, creation_note};
 use crate::publish::inspection;
+use crate::setup::publication;
 use crate::source::polling::poller::of_stopped;
 use crate::source::polling::{self, Options, identity};
 use crate::source::snapshot;
@@ -56,6 +58,18 @@ pub(super) fn take_pending(config: &ConnectorConfig, failures: &mut Vec<CheckFai
         false
     });
     pending
+}
+
+/// The reason why the slot cannot be taken over with this publication.
+pub(super) async fn takeover_refusal(
+    client: &Client,
+    config: &ConnectorConfig,
+) -> Result<Option<String>, ControlError> {
+    if !config.takes_slot_over() {
+        return Ok(None);
+    }
+    let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
+    publication::refusal(client, config, &catalog).await
 }
 
 pub(super) fn awaited(table: &TableName) -> String {

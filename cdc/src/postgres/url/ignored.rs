@@ -32,7 +32,7 @@ const NAMES: [&str; 10] = [
     "binary_parameters default_query_exec_mode description_cache_capacity dial_timeout disable_prepared_binary_result \
      pool_health_check_period pool_max_conn_idle_time pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conns \
      pool_min_conns pool_min_idle_conns prefer_simple_protocol statement_cache_capacity statement_cache_mode \
-     x-migrations-table x-migrations-table-quoted x-multi-statement x-statement-timeout",
+     read_timeout write_timeout x-migrations-table x-migrations-table-quoted x-multi-statement x-statement-timeout",
     // node-postgres and Postgres.js
     "connectionTimeoutMillis fetch_types idleTimeoutMillis keepAlive max max_lifetime min prepare uselibpqcompat",
     // Other pools

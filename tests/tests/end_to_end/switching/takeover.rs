@@ -121,6 +121,8 @@ async fn a_takeover_adds_no_table_to_the_wrong_publication() -> Result<()> {
     let broker = Pillion::server("broker").start().await?;
     let lines = format!("{offset} publication.name=wrong publication.autocreate.mode=filtered");
     for file in [write(&files, "orders", &server, &lines)?, write_products(&files, &server, &lines)?] {
+        let (_, report, _) = broker.cli("doctor --set ui.listen=none --config").arg(&file).output().await?;
+        assert!(report.contains("the tables are in dbz_publication") && !report.contains("ADD TABLE"), "{report}");
         let refusal = broker.cli("cdc --set ui.listen=none --config").arg(file).fail().await?;
         assert!(refusal.contains("the tables are in dbz_publication"), "{refusal}");
     }
