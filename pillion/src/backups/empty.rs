@@ -11,9 +11,9 @@ use pillion_backup::Store;
 use pillion_broker::internal::advise_restore;
 use pillion_broker::internal::backup::{BackupSource, Restore, follow_restore};
 use pillion_broker::{Disk, RealDisk, ReplicaSet};
-use pillion_cdc::Delivery;
 use pillion_cdc::internal::Backoff;
-use pillion_cdc::internal::backup::{SlotUse, is_streaming, slot_use, uses_slot};
+use pillion_cdc::internal::backup::{SlotUse, slot_use, uses_slot};
+use pillion_cdc::{ConnectorConfig, Delivery};
 use pillion_console::Watched;
 use pillion_console::internal::show_empty_directory;
 use tokio::time::{Instant, sleep, timeout};
@@ -104,6 +104,11 @@ pub(crate) async fn until_unlocked(directory: &Path, limit: Duration) -> Result<
     Ok(())
 }
 
+/// A connector that creates its slot and then waits for its table streams only for a moment, so its present state is not enough.
+fn has_streamed(config: &ConnectorConfig) -> bool {
+    config.status.snapshot().sessions > 0
+}
+
 /// The checks of one start.
 pub(crate) struct Guard {
     directory: PathBuf,
@@ -184,7 +189,7 @@ impl Guard {
                     self.check(&cluster_id).await;
                     checked = Instant::now();
                 }
-                self.connectors.retain(|it| !is_streaming(&it.config));
+                self.connectors.retain(|it| !has_streamed(&it.config));
             }
             if !awaits_adoption(&self.directory) {
                 self.clear();
@@ -205,11 +210,11 @@ impl Guard {
                 Ok(_) => own_broker::cluster_id_of(&config).await.map(|id| id == cluster_id),
             };
             match is_displaced {
-                Some(true) if needs_adoption && !is_streaming(&config) => {
+                Some(true) if needs_adoption && !has_streamed(&config) => {
                     self.connectors.clear();
                     return self.show(UNADOPTED);
                 }
-                Some(true) if !is_streaming(&config) => self.show(DISPLACED),
+                Some(true) if !has_streamed(&config) => self.show(DISPLACED),
                 Some(_) => self.connectors.retain(|it| it.section != section),
                 None => {}
             }

@@ -110,3 +110,17 @@ async fn an_outbox_and_a_table_connector_set_a_new_database_up_with_one_publicat
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_starts_before_its_database_stays_ready_while_the_outbox_is_awaited() -> Result<()> {
+    let files = tempfile::tempdir()?;
+    let mut server = Server::start().await?;
+    server.stop().await?;
+    let mut running = run(write(&files, "shop", &server, "")?).start().await?;
+    running.log_with("waiting for Postgres").await?;
+    server.restart().await?;
+    let mark = running.data().join("pillion-empty");
+    wait_for("the new slot to be accepted", || async { Ok((!mark.exists()).then_some(())) }).await?;
+    assert_eq!(running.get("/readyz?part=broker").await?.status, 200);
+    running.terminate().await
+}
