@@ -70,6 +70,9 @@ def export_files(folder, postgres):
     files.mkdir()
     for name in CONNECTORS:
         offset = re.findall(rb'"lsn":(\d+)', (folder / f"{name}.offsets").read_bytes())[-1].decode()
+        is_past = f"SELECT 1 FROM pg_replication_slots WHERE slot_name = '{name}' AND confirmed_flush_lsn - '0/0' > "
+        if postgres.query(is_past + offset):
+            raise Failed("Debezium has confirmed more than its last offset, which pillion would report as a gap")
         database = {"hostname": "127.0.0.1", "port": postgres.port, "user": "postgres", "dbname": "postgres"}
         config = properties(name) | {f"database.{key}": value for key, value in database.items()}
         (files / f"{name}.json").write_text(json.dumps(config | {"slot.name": name, "slot.start.lsn": offset}))

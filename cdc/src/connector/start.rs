@@ -55,10 +55,11 @@ pub(crate) fn accepted_gap(
     if let Some(offset) = config.slot_start_lsn
         && progress.is_none()
         && offset < server.slot.confirmed
-        && config.status.source().had_other_consumer()
     {
         let confirmed = server.slot.confirmed;
-        return Some(format!("another client consumed the changes between slot.start.lsn ({offset}) and {confirmed}"));
+        return Some(format!(
+            "another client may have consumed the changes between slot.start.lsn ({offset}) and {confirmed}"
+        ));
     }
     // `pillion dev` adopts the slot of a recreated database by itself, and republishes its rows.
     if choices(config) == Choices::default() || config.kafka.tolerates_missing_columns {

@@ -50,7 +50,7 @@ pub(crate) fn hint(reason: &str) -> &'static str {
         ),
         (
             &["publication", "does not exist"],
-            "; the slot contains changes from a time when the publication did not exist. If publication.name was changed, set it back. Otherwise run `pillion recover`. With delivery=at-least-once, drop the slot and its backup copies, which `pillion doctor` lists, and run init again to recreate the slot. Then use `pillion outbox republish --from TIME` to publish the rows that were committed without the publication",
+            "; the slot contains changes from a time when the publication did not exist. If publication.name was changed, set it back. Otherwise run `pillion recover`. With delivery=at-least-once, drop the slot and its backup copies, which `pillion doctor` lists, and run init again to recreate the slot. Then use `pillion outbox republish --from TIME` to publish the rows that were committed without the publication, or `pillion cdc resync TABLE` for captured tables, whose changes from that time are lost",
         ),
         (
             &["can no longer", "replication slot"],

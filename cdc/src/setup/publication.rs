@@ -60,9 +60,17 @@ fn advice(config: &ConnectorConfig, others: &[String]) -> String {
     };
     let init = if config.capture.is_enabled() { "`pillion cdc init --apply`" } else { "`pillion outbox init --apply`" };
     let repair = match config.delivery {
-        Delivery::AtLeastOnce if config.capture.is_enabled() => "start once with --adopt-slot",
+        Delivery::AtLeastOnce if config.capture.is_enabled() => {
+            "start once with --adopt-slot, and run `pillion cdc resync TABLE`"
+        }
         Delivery::AtLeastOnce => "run `pillion outbox republish --from TIME`",
-        _ => "run `pillion recover`",
+        // Before the connector has published anything, no progress shows the gap.
+        _ if config.capture.is_enabled() => {
+            "run `pillion recover`. If that finds no gap, run `pillion cdc resync TABLE`"
+        }
+        _ => {
+            "run `pillion recover`. If that finds no gap, run `pillion outbox audit --repair --since all`, which publishes every row that the topics lack"
+        }
     };
     format!(
         "publication {publication} cannot deliver the changes that wait in slot {slot}, because it did not have their tables. \

@@ -3,7 +3,7 @@
 //! A blocked stream looks like an idle one, so the server's position is sampled on another connection.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -66,7 +66,6 @@ pub(crate) struct SourcePosition {
     /// The highest position received; when polling, the number of finished polls.
     received: AtomicU64,
     waits: Mutex<Waits>,
-    had_other_consumer: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -128,13 +127,7 @@ impl SourcePosition {
     }
 
     pub(crate) fn set_other_consumer(&self, description: Option<String>) {
-        self.had_other_consumer.fetch_or(description.is_some(), Ordering::Relaxed);
         self.waits.lock().other_consumer = description;
-    }
-
-    /// Whether another client has consumed the slot since this process started.
-    pub(crate) fn had_other_consumer(&self) -> bool {
-        self.had_other_consumer.load(Ordering::Relaxed)
     }
 
     pub(crate) fn clear(&self) {

@@ -81,7 +81,7 @@ codes! {
         "Stop that client, and keep it from restarting. If both are meant to run, give the newer one its own `slot.name`.";
     GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
         "`--adopt-slot`, `--accept-timeline` or `auto.init` passed a gap, the outbox was outside its publication, or a recovery had doubts.",
-        "Check those events' effects. After a flag, remove it. Unless you skipped the events on purpose, run `pillion outbox audit --repair`, with `--since all` after a lost volume.";
+        "Check those events' effects. After a flag, remove it. Unless you skipped the events on purpose, run `pillion outbox audit --repair`, with `--since all` after a lost volume. After a takeover or a recreated table, give `--since` the time at which the gap began.";
     CONVERTERS_UNKNOWN = "converters-unknown", Warning, "its keys and values may differ from Debezium's",
         "A connector takes over Debezium's slot, and neither its file nor a setting names the converters.",
         "Set `key.converter` and `value.converter` to the Connect worker's.";

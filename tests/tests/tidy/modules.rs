@@ -183,6 +183,7 @@ const ORDERS: &[Order] = &[
             "capacity",
             "grants",
             "skipped_rows",
+            "offline",
             "lookup",
             "doctor",
             "health",

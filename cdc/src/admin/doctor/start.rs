@@ -65,11 +65,15 @@ pub(super) async fn takeover_refusal(
     client: &Client,
     config: &ConnectorConfig,
 ) -> Result<Option<String>, ControlError> {
-    if !config.takes_slot_over() {
+    let has_debezium_file = config.autocreate().or(config.kafka.table_autocreate).is_some();
+    if !config.takes_slot_over() && !has_debezium_file {
         return Ok(None);
     }
     let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
-    publication::refusal(client, config, &catalog).await
+    let taking_over = ConnectorConfig { adopt_slot: true, ..config.clone() };
+    let Some(refusal) = publication::refusal(client, &taking_over, &catalog).await? else { return Ok(None) };
+    // A Debezium file is checked before Debezium stops, when its offset is not known yet.
+    Ok((config.takes_slot_over() || !inspection::has_published(config).await).then_some(refusal))
 }
 
 pub(super) fn awaited(table: &TableName) -> String {

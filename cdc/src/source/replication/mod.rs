@@ -22,11 +22,11 @@ use super::{ReplicationError, ReplicationSource, Resume, of_control};
 use crate::catalog::{Catalog, Selection, Tracker};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::array;
-use crate::postgres::server::{identify, in_time};
+use crate::postgres::server::{connect, identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
 use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition};
 use crate::preflight::{self, Check, CheckFailure};
-use crate::progress::recreated_slot;
+use crate::progress::{SourceName, recreated_slot};
 use crate::setup;
 use crate::status::SlotSession;
 pub(crate) use session::PostgresSession;
@@ -364,6 +364,12 @@ pub(crate) async fn slot_position(control: &Control, config: &ConnectorConfig) -
         }
     }
     Ok(SlotPosition { confirmed, is_new, is_pending: false, first_transaction })
+}
+
+/// The name of the connector's progress. A replication connection reports the system id without any further privilege.
+async fn source_name(control: &Control, config: &ConnectorConfig) -> Result<SourceName, ReplicationError> {
+    let (server, _) = connect(control.url(), &config.slot).await?;
+    Ok(SourceName { system_id: server.system_id, slot: config.slot.clone() })
 }
 
 async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> Infallible {

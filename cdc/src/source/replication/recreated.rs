@@ -15,7 +15,6 @@ use crate::postgres::profile::REPUBLISH_TABLE;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Client, Control, ControlError};
 use crate::publish::inspection;
-use crate::source::polling::identity;
 use crate::source::stored::Chronology;
 use crate::source::{ReplicationError, of_control};
 
@@ -118,7 +117,7 @@ async fn last_published_id(
         return Ok(streamed);
     }
     let unreadable = |reason| ReplicationError::Lost(format!("the stored progress cannot be read: {reason}").into());
-    let source = identity::source_name(control, config).await.map_err(of_control)?.map_err(unreadable)?;
+    let source = super::source_name(control, config).await?;
     let progress = inspection::progress(config, &source).await.map_err(unreadable)?;
     Ok(progress.and_then(|it| it.last_event_id).map(|id| String::from_utf8_lossy(&id).into_owned()))
 }
@@ -183,14 +182,14 @@ impl Candidate<'_> {
     }
 
     /// Whether the table was filled before it got its primary key, as by a dump, or has the last published event. After a drop
-    /// that this process has seen, a short id counts only if it was written together with the table or with other rows.
+    /// that this process has seen, a short id counts only if it was written together with the table, or if the key's
+    /// name has a number, which shows that both tables existed at once.
     async fn is_copy(&self, last_id: Option<&str>) -> Result<bool, ControlError> {
         let is_conclusive = last_id.is_some_and(|id| id.len() >= UNIQUE_ID_BYTES) || self.former.is_none();
         let query = format!(
             "select from {name} o join pg_constraint key on key.conrelid = o.tableoid and key.contype = 'p'
              where o.xmin = key.xmin and o.cmin::text::int8 < key.cmin::text::int8
-                or o.{id}::text = $1 and ({is_conclusive} or o.xmin = key.xmin
-                    or (select count(*) > 1 from {name} batch where batch.xmin = o.xmin and batch.cmin = o.cmin))
+                or o.{id}::text = $1 and ({is_conclusive} or o.xmin = key.xmin or key.conname ~ '_pkey[0-9]+$')
              limit 1",
             name = self.table.name().quoted(),
             id = identifier(&self.config.router.event_id)

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight;
+use crate::progress::SourceName;
 use crate::publish::inspection;
-use crate::source::polling::identity;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -16,12 +16,16 @@ pub(super) async fn watch_holder(control: &Control, config: &ConnectorConfig) ->
     let first = confirmed(control, config).await?;
     let mut previous = first;
     let mut verified = first;
+    let mut source = None;
     loop {
         let current = confirmed(control, config).await?;
         let mut finding = preflight::foreign_holder(control.client(), &config.slot).await?;
         // A connector commits its progress before it confirms a position. The previous one leaves time for that to be visible.
         if finding.is_none() && previous > verified && config.delivery == Delivery::ExactlyOnce {
-            match published(control, config).await? {
+            if source.is_none() {
+                source = super::source_name(control, config).await.ok();
+            }
+            match published(config, source.as_ref()).await {
                 Some(position) if position >= previous => verified = position,
                 Some(_) => {
                     let holder = preflight::holder(control.client(), &config.slot).await?;
@@ -43,8 +47,7 @@ async fn confirmed(control: &Control, config: &ConnectorConfig) -> Result<Lsn, C
 }
 
 /// The position up to which this cluster has the slot's changes; `None` if it does not respond.
-async fn published(control: &Control, config: &ConnectorConfig) -> Result<Option<Lsn>, ControlError> {
-    let Ok(source) = identity::source_name(control, config).await? else { return Ok(None) };
-    let Ok(progress) = inspection::progress(config, &source).await else { return Ok(None) };
-    Ok(Some(progress.map_or(Lsn::ZERO, |progress| progress.slot_limit())))
+async fn published(config: &ConnectorConfig, source: Option<&SourceName>) -> Option<Lsn> {
+    let progress = inspection::progress(config, source?).await.ok()?;
+    Some(progress.map_or(Lsn::ZERO, |progress| progress.slot_limit()))
 }

@@ -20,7 +20,6 @@ use crate::preflight::{CheckFailure, slot_state};
 use crate::publish::inspection::has_published;
 use crate::setup::{self, Plan};
 use crate::source::{ReplicationError, of_control};
-use crate::status::StartStage;
 
 /// The longest time that is spent on adding tables to the publication, before a session and in one check during it.
 const PREPARE_TIME_MAX: Duration = Duration::from_secs(60);
@@ -311,7 +310,7 @@ async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool,
 
 fn may_add_tables(config: &ConnectorConfig, tables: &TableSet) -> bool {
     // Adding a table at a takeover would hide that the publication lacks its waiting changes.
-    let is_taking_over = config.takes_slot_over() && config.status.start_stage() != StartStage::Committed;
+    let is_taking_over = config.takes_slot_over() && config.status.snapshot().sessions == 0;
     match config.kafka.table_autocreate {
         // In this mode, Debezium also extends a publication that it has not created.
         Some(Autocreate::Filtered) if !is_taking_over => true,

@@ -85,8 +85,10 @@ async fn another_program_on_the_slot_is_critical_and_so_are_the_changes_that_it_
     assert_eq!(running.get("/problemz").await?.status, 503);
     let doctor = running.cli("doctor --config").arg(&file).set([format!("ui.listen={}", running.console().await?)]);
     assert!(doctor.output().await?.1.contains("publishes nothing until that client is stopped"));
+    running.terminate().await?;
     other.kill().await?;
-    until_reported(&running, "another client consumed the changes").await?;
+    running.restart().await?;
+    until_reported(&running, "another client may have consumed the changes").await?;
     assert!(!running.get("/api/overview").await?.text.contains("slot-taken"));
     running.terminate().await
 }
@@ -119,11 +121,11 @@ async fn a_takeover_adds_no_table_to_the_wrong_publication() -> Result<()> {
     let client = server.connect().await?;
     client.batch_execute("CREATE PUBLICATION wrong").await?;
     let broker = Pillion::server("broker").start().await?;
-    let lines = format!("{offset} publication.name=wrong publication.autocreate.mode=filtered");
-    for file in [write(&files, "orders", &server, &lines)?, write_products(&files, &server, &lines)?] {
+    let lines = "publication.name=wrong publication.autocreate.mode=filtered";
+    for file in [write(&files, "orders", &server, lines)?, write_products(&files, &server, lines)?] {
         let (_, report, _) = broker.cli("doctor --set ui.listen=none --config").arg(&file).output().await?;
         assert!(report.contains("the tables are in dbz_publication") && !report.contains("ADD TABLE"), "{report}");
-        let refusal = broker.cli("cdc --set ui.listen=none --config").arg(file).fail().await?;
+        let refusal = broker.cli("cdc --set ui.listen=none --config").arg(file).set([&offset]).fail().await?;
         assert!(refusal.contains("the tables are in dbz_publication"), "{refusal}");
     }
     assert!(client.query("SELECT FROM pg_publication_rel", &[]).await?.is_empty());
