@@ -64,8 +64,8 @@ class Servers(ExitStack):
         run([self.program, "subscription", "init", name, "--apply", *flags])
         return flags
 
-    def pillion(self, sender, flags=(), wrapper=None):
-        folder, (port,) = self.directory("pillion"), free_ports(1)
+    def pillion(self, sender, flags=(), wrapper=None, name: str = "pillion"):
+        folder, (port,) = self.directory(name), free_ports(1)
         command = [wrapper or self.program, "run", "--auto-init", "--postgres", sender.url, *flags]
         command += ["--data-dir", folder / "data", "--listen", f"127.0.0.1:{port}"]
         command += ["--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]
@@ -73,10 +73,10 @@ class Servers(ExitStack):
         self.until_streaming(sender, broker, broker)
         return broker
 
-    def debezium(self, sender):
+    def debezium(self, sender, settings: dict[str, int] | None = None):
         folder = self.directory("debezium")
         # The controller must not fence a paused broker.
-        kafka = self.enter_context(kafka_broker(folder, {"broker.session.timeout.ms": 86400000}))
+        kafka = self.enter_context(kafka_broker(folder, {"broker.session.timeout.ms": 86400000, **(settings or {})}))
         sender.query("CREATE PUBLICATION pillion_outbox FOR TABLE outbox WITH (publish = 'insert')")
         command = [os.environ.get("DEBEZIUM") or KAFKA.with_name("debezium.sh"), "run", "--pg", sender.url]
         command += ["--bootstrap", kafka.address, "--slot", "debezium", "--offsets", folder / "offsets"]

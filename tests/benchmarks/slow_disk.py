@@ -23,10 +23,10 @@ SELECT pg_notify('received_events', '')
 """
 
 
-def consumer(servers):
+def consumer(servers, kafka_settings: dict[str, int] | None = None):
     """To a Kafka consumer"""
     ours, theirs = servers.postgres("ours"), servers.postgres("theirs")
-    broker, jvms = servers.pillion(ours), servers.debezium(theirs)
+    broker, jvms = servers.pillion(ours), servers.debezium(theirs, kafka_settings)
     sides = [
         ("pillion", ours, partial(services.reader, broker.address), jvms),
         ("Debezium and Kafka", theirs, partial(services.reader, jvms[0].address), []),
@@ -35,6 +35,21 @@ def consumer(servers):
         services.write_backlog(sender.url, WARM_UP_ROWS)
         services.consume(read(), WARM_UP_ROWS)
         services.latencies(sender.url, insert, read(), 500, 2 * SECONDS)
+    return sides
+
+
+def synced(servers: Servers) -> list[tuple]:
+    """To a Kafka consumer, where Kafka syncs too"""
+    return consumer(servers, {"log.flush.interval.messages": 1})
+
+
+def limit(servers: Servers) -> list[tuple]:
+    """To a Kafka consumer, beside pillion without transactions"""
+    sides = []
+    for side, delivery in [("pillion", "exactly-once"), ("at-least-once delivery", "at-least-once")]:
+        sender = servers.postgres(f"sender-{delivery}")
+        broker = servers.pillion(sender, [f"--set=delivery={delivery}"], name=delivery)
+        sides.append((side, sender, partial(services.reader, broker.address), []))
     return sides
 
 
@@ -104,7 +119,7 @@ def measurements(program, benchmark, rounds):
 
 
 if __name__ == "__main__":
-    benchmarks = {one.__name__: one for one in (consumer, worker)}
+    benchmarks = {one.__name__: one for one in (consumer, synced, limit, worker)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=os.path.abspath)
     parser.add_argument("--only", nargs="+", choices=benchmarks, default=list(benchmarks))
