@@ -3,6 +3,7 @@
 mod admission;
 mod alterations;
 pub(crate) mod cluster;
+mod conditional_commits;
 mod declared_topics;
 mod deletion;
 pub(crate) mod group_offsets;
@@ -41,6 +42,7 @@ use crate::storage::log::{Log, LogConfig, LogError};
 
 pub(crate) use admission::{TopicAdmission, TopicRefusal};
 use cluster::ClusterHandle;
+use conditional_commits::ConditionalCommits;
 use deletion::{Leftovers, StaleCheckpoints};
 use rejoining::Rejoining;
 
@@ -84,6 +86,7 @@ pub(crate) struct BrokerState {
     ignores_case: bool,
     /// Held while topics are made, changed or deleted: one change at a time.
     topic_changes: Mutex<Leftovers>,
+    conditional_commits: ConditionalCommits,
     topic_refusals: WarningRate,
     checkpoint_files: CheckpointFiles,
     stale_checkpoints: Mutex<StaleCheckpoints>,
@@ -208,6 +211,7 @@ impl BrokerState {
             spans,
             metrics,
             topic_changes,
+            conditional_commits: ConditionalCommits::default(),
             topic_refusals: WarningRate::default(),
             checkpoint_files,
             stale_checkpoints: Mutex::default(),

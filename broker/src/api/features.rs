@@ -30,3 +30,7 @@ pub(crate) const FEATURES: &[Feature] = &[
     // 2 brings an epoch for each transaction and partitions added by producing to them (KIP-890).
     Feature { name: "transaction.version", min: 0, max: 2, finalized: 2 },
 ];
+
+/// Only pillion's connectors are shown this feature, so that Kafka's tools list what they list for Kafka.
+pub(crate) const CONDITIONAL_COMMIT: Feature =
+    Feature { name: pillion_wire::internal::CONDITIONAL_COMMIT_FEATURE, min: 0, max: 1, finalized: 1 };

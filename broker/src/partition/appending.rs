@@ -18,7 +18,7 @@ use crate::storage::log::{Appended, Verdict};
 
 /// When an append is to be synced.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Hurry {
+pub(crate) enum Hurry {
     /// Now: somebody waits for it.
     Now,
     /// With the next one that is in a hurry.

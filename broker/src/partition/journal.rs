@@ -32,7 +32,7 @@ pub(crate) struct Journal {
     scheduler: SyncScheduler,
     root: PathBuf,
     capacity: u64,
-    /// Created at its first use. Only the running job locks it.
+    /// Created at its first use. Only the running job and [`Journal::exclude`] lock it.
     file: Mutex<Option<JournalFile>>,
     /// No partition is locked while this is held.
     queue: Mutex<Queue>,
@@ -109,6 +109,12 @@ impl Journal {
         if queue.has_work() {
             self.schedule(queue);
         }
+    }
+
+    /// Runs `work` while the journal is neither created nor removed, both of which rewrite the directory's format. Blocks.
+    pub(crate) fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _file = self.file.lock();
+        work()
     }
 
     /// Whether some records are durable only in the journal.

@@ -39,6 +39,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
+pub(crate) use appending::Hurry;
 pub(crate) use closing::ClosingSync;
 pub(crate) use deferred::DeferredSyncs;
 pub(crate) use error::AppendError;

@@ -38,6 +38,21 @@ impl Partition {
         self.state.lock().log.producers().open_transaction_epoch(producer_id)
     }
 
+    /// The epoch of a producer's last batch or marker, unless the producer is unknown or has expired.
+    pub(crate) fn producer_epoch(&self, producer_id: i64) -> Option<i16> {
+        self.state.lock().log.producers().epoch_of(producer_id)
+    }
+
+    /// Whether a crash has lost the record that was appended at `offset` in `leader_epoch`. Returns `None` if the log
+    /// cannot be read.
+    ///
+    /// Another record may have taken its offset since, but only in a later epoch, because every unclean start begins one.
+    /// A record that retention or compaction has removed was not lost.
+    pub(crate) fn has_lost(&self, offset: i64, leader_epoch: i32) -> Option<bool> {
+        let state = self.readable().ok()?;
+        Some(offset >= state.log.next_offset() || state.log.epoch_at(offset) > leader_epoch)
+    }
+
     /// As [`Partition::append`], for a transactional batch. `guard` is from before the coordinator was asked; `None`
     /// where it need not be asked.
     ///
@@ -71,6 +86,18 @@ impl Partition {
         marker: EndTransactionMarker,
         is_epoch_bumped: bool,
     ) -> Result<i64, AppendError> {
+        self.append_marker(producer_id, producer_epoch, marker, is_epoch_bumped, Hurry::Now)
+    }
+
+    /// As [`Partition::end_transaction`], with a choice of when the marker is synced.
+    pub(crate) fn append_marker(
+        self: &Arc<Self>,
+        producer_id: i64,
+        producer_epoch: i16,
+        marker: EndTransactionMarker,
+        is_epoch_bumped: bool,
+        hurry: Hurry,
+    ) -> Result<i64, AppendError> {
         let now_ms = now_ms();
         let batch = control_batch(producer_id, producer_epoch, now_ms, marker);
         let header = BatchHeader::parse(&batch).map_err(|_| AppendError::Offline)?;
@@ -88,7 +115,7 @@ impl Partition {
                 if is_untracked {
                     state.log.producers_mut().forget(producer_id);
                 }
-                self.appended(state, batch.len() as u64, 1, now_ms, Hurry::Now);
+                self.appended(state, batch.len() as u64, 1, now_ms, hurry);
                 Ok(appended.next_offset)
             }
             // A full disk, say: nothing has happened.

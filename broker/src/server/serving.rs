@@ -1,6 +1,7 @@
 //! The tasks and threads that work on one `BrokerState`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -13,6 +14,9 @@ use crate::api::{connection, replica_set};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::state::BrokerState;
+
+/// How long a stop that closely follows a crash waits for the recovery of conditional commits.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Dropping it ends the tasks without waiting for them.
 pub(super) struct Serving {
@@ -70,6 +74,7 @@ impl Serving {
     /// Serves no one new, lets the responses in flight go out, and ends all tasks. It can be repeated.
     pub(super) async fn drain(&self) {
         let Self { state, tasks, stop, .. } = self;
+        state.await_commit_recovery(RECOVERY_TIMEOUT).await;
         stop.cancel();
         // Members that wait for others are told to come again, or the connections would wait with them.
         state.groups.stop();

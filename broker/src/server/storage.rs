@@ -137,6 +137,9 @@ impl Storage {
         state.quotas.load(&state.catalogue).map_err(failed)?;
         Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
         state.topics.add(opened);
+        if directory.had_conditional_commits() {
+            state.expect_commit_recovery();
+        }
         if !clean {
             write_first_checkpoints(&state)?;
         }
@@ -241,6 +244,7 @@ impl Storage {
                 return Err(DataDirectoryError::Io { path: root.to_owned(), source }.into());
             }
         }
+        state.close_conditional_commits(clean);
         // Also without a journal: a crash during an earlier removal may have left format 2.
         if !state.partitions.journal.as_deref().is_some_and(Journal::is_needed) {
             let removed = journal::remove(state.partitions.disk(), state.data_directory());

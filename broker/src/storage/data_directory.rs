@@ -24,8 +24,12 @@ use crate::storage::disk::Disk;
 const FORMAT: u32 = 1;
 /// The format of a directory that may have a journal.
 const JOURNALED_FORMAT: u32 = 2;
-/// The format of a replica set member's directory, which may have a journal too. It is the newest that this program reads.
+/// The format of a replica set member's directory, which may have a journal too.
 const MEMBER_FORMAT: u32 = 3;
+/// The format of a single node's directory that may have a journal and unresolved conditional commits.
+const CONDITIONAL_FORMAT: u32 = 4;
+/// The newest format that this program reads.
+const NEWEST_FORMAT: u32 = CONDITIONAL_FORMAT;
 pub(crate) const META: &str = "meta.properties";
 const META_BYTES_MAX: usize = 64 * 1024;
 const CLEAN_MARKER_CONTENT: &[u8] = b"{\"version\":0}";
@@ -47,7 +51,7 @@ pub enum DataDirectoryError {
     #[error("the data directory {} is in use by another process. Stop that process, or choose another --data-dir", .0.display())]
     InUse(PathBuf),
     /// It was written by a newer version.
-    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {MEMBER_FORMAT}. Start a newer pillion", path.display())]
+    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {NEWEST_FORMAT}. Start a newer pillion", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -76,6 +80,7 @@ pub(crate) struct DataDirectory {
     completed_meta: Option<String>,
     clean: bool,
     is_member: bool,
+    had_conditional_commits: bool,
     _lock: Box<dyn Send + Sync>,
 }
 
@@ -117,7 +122,18 @@ impl DataDirectory {
         };
         let clean = disk.read_small(&path.join(CLEAN_MARKER), META_BYTES_MAX).map_err(failed)?.is_some();
         let (path, is_member) = (path.to_owned(), format == Some(MEMBER_FORMAT));
-        Ok(Self { disk, path, cluster_id, directory_id, completed_meta, clean, is_member, _lock: lock })
+        let had_conditional_commits = format == Some(CONDITIONAL_FORMAT);
+        Ok(Self {
+            disk,
+            path,
+            cluster_id,
+            directory_id,
+            completed_meta,
+            clean,
+            is_member,
+            had_conditional_commits,
+            _lock: lock,
+        })
     }
 
     /// The cluster's id: 16 bytes in URL-safe base64, as Kafka writes it.
@@ -133,6 +149,11 @@ impl DataDirectory {
     /// Whether the last stop synced everything.
     pub(crate) fn was_stopped_cleanly(&self) -> bool {
         self.clean
+    }
+
+    /// Whether the last run may have left conditional commits unresolved.
+    pub(crate) fn had_conditional_commits(&self) -> bool {
+        self.had_conditional_commits
     }
 
     /// Takes the clean-stop marker away, durably: what is written from now on may need recovery. Where there was none, an
@@ -162,15 +183,35 @@ impl DataDirectory {
 
 /// Sets the directory's format, durably, to say whether it may have a journal.
 pub(super) fn mark_journaled(disk: &dyn Disk, root: &Path, is_journaled: bool) -> io::Result<()> {
+    if is_journaled {
+        change_format(disk, root, &[FORMAT], JOURNALED_FORMAT)
+    } else {
+        change_format(disk, root, &[JOURNALED_FORMAT], FORMAT)
+    }
+}
+
+/// Sets the directory's format, durably, to say whether it may have unresolved conditional commits. The caller must keep
+/// the journal from changing the format at the same time.
+pub(crate) fn mark_conditional(disk: &dyn Disk, root: &Path, is_conditional: bool) -> io::Result<()> {
+    if is_conditional {
+        change_format(disk, root, &[FORMAT, JOURNALED_FORMAT], CONDITIONAL_FORMAT)
+    } else {
+        change_format(disk, root, &[CONDITIONAL_FORMAT], JOURNALED_FORMAT)
+    }
+}
+
+/// Replaces the format if it is one of `from`.
+fn change_format(disk: &dyn Disk, root: &Path, from: &[u32], to: u32) -> io::Result<()> {
     let path = root.join(META);
     let Some(meta) = disk.read_small(&path, META_BYTES_MAX)? else { return Ok(()) };
     let meta = String::from_utf8_lossy(&meta);
-    let (from, to) = if is_journaled { (FORMAT, JOURNALED_FORMAT) } else { (JOURNALED_FORMAT, FORMAT) };
-    if meta_value(&meta, "pillion.format") != Some(from.to_string()) {
-        // An earlier attempt may have failed after its rename.
-        return if is_journaled { disk.sync_directory(root) } else { Ok(()) };
+    let found = meta_value(&meta, "pillion.format").and_then(|format| format.parse().ok());
+    if found.is_some_and(|found| from.contains(&found)) {
+        return disk.replace_small(&path, with_value(&meta, "pillion.format", to).as_bytes());
     }
-    disk.replace_small(&path, with_value(&meta, "pillion.format", to).as_bytes())
+    // An earlier attempt to raise the format may have failed after its rename.
+    let is_raised = from.iter().all(|from| *from < to);
+    if is_raised { disk.sync_directory(root) } else { Ok(()) }
 }
 
 /// The content of `meta.properties` with one key set.
@@ -188,7 +229,7 @@ pub(crate) fn meta_value(meta: &str, key: &str) -> Option<String> {
 
 /// The directory's format, if it is not one that this program knows. A directory that Kafka wrote has none.
 pub(crate) fn unknown_format(meta: &str) -> Option<String> {
-    meta_value(meta, "pillion.format").filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= MEMBER_FORMAT))
+    meta_value(meta, "pillion.format").filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= NEWEST_FORMAT))
 }
 
 /// Why a `meta.properties` cannot be one that Kafka or pillion wrote; `None` if it can.

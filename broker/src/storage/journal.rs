@@ -4,7 +4,7 @@
 //! so a log's recovery knows nothing of it. The file has a fixed size and is overwritten, so a sync changes no metadata.
 //!
 //! Invariants: the journal is reset or removed only when the segments of all its entries are synced. A segment is not
-//! replaced or truncated while the journal has an entry for it. The directory has format 2 while the file exists,
+//! replaced or truncated while the journal has an entry for it. The directory has at least format 2 while the file exists,
 //! because an earlier release would ignore it and lose acknowledged records.
 
 mod format;

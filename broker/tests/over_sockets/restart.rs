@@ -136,7 +136,7 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn a_newer_format_is_refused_before_anything_is_written() {
-    for newer in ["4", "99", "1.1", "none"] {
+    for newer in ["5", "99", "1.1", "none"] {
         let directory = used_directory(("pillion.format=1", &format!("pillion.format={newer}")));
         let before = contents(directory.path());
         let error = refusal(directory.path());

@@ -39,12 +39,15 @@ pub(crate) fn response(
     if let Err(error) = check(request, version, broker) {
         return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
-    session.reads_whole_log.store(request.client_software_name == WHOLE_LOG_READER, Ordering::Relaxed);
+    let is_connector = request.client_software_name == WHOLE_LOG_READER;
+    session.reads_whole_log.store(is_connector, Ordering::Relaxed);
+    let extension = (is_connector && broker.supports_conditional_commits()).then_some(&features::CONDITIONAL_COMMIT);
+    let announced = || FEATURES.iter().chain(extension);
     let lowest = if version == 3 { 1 } else { 0 };
     ApiVersionsResponse {
-        supported_features: FEATURES.iter().filter(|feature| feature.min >= lowest).map(supported).collect(),
+        supported_features: announced().filter(|feature| feature.min >= lowest).map(supported).collect(),
         finalized_features_epoch: features::EPOCH,
-        finalized_features: FEATURES.iter().filter(|feature| feature.finalized > 0).map(finalized).collect(),
+        finalized_features: announced().filter(|feature| feature.finalized > 0).map(finalized).collect(),
         ..list(ErrorCode::None)
     }
 }

@@ -1,6 +1,7 @@
 //! EndTxn (26), versions 0 to 5: commits or aborts a producer's transaction.
 //!
-//! Answered once all markers are durable, so that whoever reads then sees it. From version 5 on the answer brings the
+//! The response waits until readers see the outcome. If the Produce request has already decided a conditional commit, this
+//! request counts as a retry, and only waits for that commit. From version 5 on the answer brings the
 //! next transaction's epoch (KIP-890). Before version 2, PRODUCER_FENCED is called INVALID_PRODUCER_EPOCH.
 
 use std::sync::Arc;

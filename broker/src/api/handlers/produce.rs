@@ -6,6 +6,7 @@
 //! last is answered; answers keep the order. What a transactional batch is asked for is in `transactional`. Left out: a
 //! retry's `log_append_time_ms` is its own, not the first one's.
 
+mod committing;
 mod pending;
 mod transactional;
 
@@ -13,6 +14,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pillion_wire::internal::ExtendedProduceRequest;
 use pillion_wire::messages::produce::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
     TopicProduceResponse,
@@ -35,6 +37,7 @@ use crate::spans;
 use crate::state::BrokerState;
 use crate::storage::decompression::WAIT_MAX;
 use crate::storage::log::Appended;
+use committing::WholeTransaction;
 pub(crate) use pending::ProduceTimeouts;
 use pending::{Awaited, answer_when_durable};
 use transactional::Gate;
@@ -67,25 +70,50 @@ enum Way {
     Unpacking,
 }
 
-/// Appends at once, unless the disk is behind.
+/// Handles a request that leaves the end of its transaction, if it has one, to EndTxn.
 pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
+    begin(call, request, false)
+}
+
+/// Handles a request that may also commit its transaction. The first such request changes the data directory's format.
+pub(crate) fn handle_extended(call: Call, request: ExtendedProduceRequest) -> Flow {
+    let commits = request.commits && call.broker.supports_conditional_commits();
+    if !commits || call.broker.are_conditional_commits_enabled() {
+        return begin(call, request.into(), commits);
+    }
+    waiting(async move {
+        let broker = Arc::clone(&call.broker);
+        off_the_loop(move || broker.enable_conditional_commits()).await;
+        let commits = call.broker.are_conditional_commits_enabled();
+        if let Flow::Wait(rest) = begin(call, request.into(), commits) {
+            rest.await;
+        }
+    })
+}
+
+/// Appends at once, unless the disk is behind.
+fn begin(call: Call, request: ProduceRequest, commits: bool) -> Flow {
     if let Some(gate) = closed_gate(&call, &request) {
-        produce(call, request, gate, Instant::now());
+        produce(call, request, gate, None, Instant::now());
         return Flow::Done;
     }
     let way = request.topic_data.iter().fold(Way::Inline, |way, data| way.and(way_of(&call, data)));
     let addition = transactional::addition(&call, &request);
+    let whole = match &addition {
+        Some(addition) if commits => WholeTransaction::opened_by(&call.broker, addition),
+        _ => None,
+    };
     let is_over = call.broker.partitions.dirty.is_over(call.bytes());
     if matches!(way, Way::Inline) && !is_over && (addition.is_none() || request.acks == ACKS_ALL) {
         let _one_sync = SyncGroup::open();
         return match addition.map_or(Ok(Gate::Verify), |addition| addition.begin(&call.broker)) {
             Ok(gate) => {
-                produce(call, request, gate, Instant::now());
+                produce(call, request, gate, whole, Instant::now());
                 Flow::Done
             }
             Err(addition) => waiting(async move {
                 let gate = within_timeout(&call, &request, Gate::after(addition)).await;
-                go(way, call, request, gate).await;
+                go(way, call, request, gate, whole).await;
             }),
         };
     }
@@ -97,7 +125,7 @@ pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
             Some(addition) => within_timeout(&call, &request, addition.take_in(&call.broker)).await,
             None => Gate::Verify,
         };
-        go(way, call, request, gate).await;
+        go(way, call, request, gate, whole).await;
     })
 }
 
@@ -128,13 +156,13 @@ async fn within_timeout(call: &Call, request: &ProduceRequest, gate: impl Future
 
 /// With a memory budget, a request waits at most [`WAIT_MAX`] for its turn and its memory together. After that, its
 /// batches that need memory are refused.
-async fn go(way: Way, call: Call, request: ProduceRequest, gate: Gate) {
+async fn go(way: Way, call: Call, request: ProduceRequest, gate: Gate, whole: Option<WholeTransaction>) {
     let deadline = Instant::now() + WAIT_MAX;
     let _permit = match way {
         // An event loop never waits for memory, which it would need only if the topic's settings have just changed.
         Way::Inline => {
             let _one_sync = SyncGroup::open();
-            return produce(call, request, gate, Instant::now());
+            return produce(call, request, gate, whole, Instant::now());
         }
         Way::SlowDisk => None,
         Way::Unpacking if call.broker.partitions.decompression.is_limited() => {
@@ -142,7 +170,7 @@ async fn go(way: Way, call: Call, request: ProduceRequest, gate: Gate) {
         }
         Way::Unpacking => UNPACKING.acquire().await.ok(),
     };
-    off_the_loop(move || produce(call, request, gate, deadline)).await;
+    off_the_loop(move || produce(call, request, gate, whole, deadline)).await;
 }
 
 impl Way {
@@ -197,7 +225,7 @@ enum Outcome {
     Refused(PartitionProduceResponse),
 }
 
-fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
+fn produce(call: Call, request: ProduceRequest, gate: Gate, mut whole: Option<WholeTransaction>, deadline: Instant) {
     let transactional_id: Option<Arc<str>> = request.transactional_id.map(Arc::from);
     let (mut appended, mut spans) = (Vec::new(), Vec::new());
     let mut responses = Vec::with_capacity(request.topic_data.len());
@@ -237,11 +265,14 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
                     span,
                 } => {
                     spans.extend(span);
+                    if let Some((whole, topic)) = whole.as_mut().zip(topic.as_deref()) {
+                        whole.appended(topic, index, next_offset - 1);
+                    }
                     let log_start_offset = partition.offsets().log_start_offset;
                     let awaited = addition.clone().into_iter().chain([(partition, next_offset)]);
                     let (place, copies) =
                         ((responses.len(), partition_responses.len()), copies(&call, topic.as_deref()));
-                    appended.extend(awaited.map(|(log, end)| Awaited { place, log, end, copies }));
+                    appended.extend(awaited.map(|(log, end)| Awaited { place, log, end, copies, is_decided: false }));
                     PartitionProduceResponse {
                         index,
                         base_offset,
@@ -255,6 +286,9 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
         responses.push(TopicProduceResponse { name: data.name, topic_id: data.topic_id, partition_responses });
     }
     let response = ProduceResponse { responses, ..ProduceResponse::default() };
+    if whole.is_some_and(|whole| whole.commit(&call.broker, &response)) {
+        appended.iter_mut().for_each(|awaited| awaited.is_decided = true);
+    }
     respond(call, (request.acks, request.timeout_ms), response, appended);
     // Behind the answer in the partition's order, too.
     spans.into_iter().for_each(spans::Written::finish_when_durable);

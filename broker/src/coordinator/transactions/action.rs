@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
 
+use super::condition::Condition;
 use super::event::{ProducerIdentity, TopicPartition};
 use super::record_codec::TransactionRecord;
 use crate::accounting::Charge;
@@ -45,6 +46,23 @@ pub(super) enum Then {
 pub(crate) enum Effect {
     /// Write a marker into each partition; answered by `TransactionShard::markers_written`.
     WriteMarkers(Markers),
+    /// As `WriteMarkers`, but without starting a sync. If all are appended, `TransactionShard::markers_appended` is called.
+    AppendMarkers(Markers),
+    /// Start a sync of these partitions.
+    Sync(Vec<TopicPartition>),
+    /// Wait for the batches of a conditional commit, and report their state to `TransactionShard::condition_checked`.
+    CheckCondition(ConditionCheck),
+}
+
+/// The question whether a durable conditional decision is a commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ConditionCheck {
+    pub(crate) transactional_id: Arc<str>,
+    /// As [`Markers::attempt`].
+    pub(crate) attempt: u64,
+    /// The producer, with the markers' epoch.
+    pub(crate) producer: ProducerIdentity,
+    pub(crate) condition: Condition,
 }
 
 /// The markers that end a transaction.

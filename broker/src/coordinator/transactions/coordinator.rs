@@ -3,6 +3,7 @@
 //! It leads all of them. How a shard is hosted is in `hosting`; `markers` writes what ends transactions.
 
 mod addition;
+mod conditions;
 mod hanging;
 mod hosting;
 mod markers;
@@ -16,13 +17,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::action::{Answer, Effect};
-use super::event::{AddPartitions, End, Init, ProducerIdentity, TopicPartition};
+use super::condition::Recovery;
+use super::event::{AddPartitions, ConditionalCommit, End, Init, ProducerIdentity, TopicPartition};
 use super::limits::TransactionLimits;
 use super::shard::TransactionShard;
 use crate::coordinator::groups::coordinator::GroupCoordinator;
-use crate::coordinator::runtime::{Hosted, Reply, Shards};
+use crate::coordinator::runtime::{Hosted, Incarnation, Reply, Shards};
 use crate::metadata::catalogue::{Topic, Topics};
-use crate::partition::{AppendError, Partition};
+use crate::partition::{AppendError, Hurry, Partition};
 pub(crate) use addition::PendingAddition;
 use markers::MarkerWriter;
 
@@ -53,7 +55,10 @@ impl TransactionCoordinator {
         let writer = Arc::new(MarkerWriter::new(topics, groups, coordinator_epoch));
         let writing = Arc::clone(&writer);
         let outside = move |shard: &Arc<HostedShard>, incarnation, effect: Effect| match effect {
-            Effect::WriteMarkers(markers) => writing.write(shard, incarnation, markers),
+            Effect::WriteMarkers(markers) => writing.write(shard, incarnation, markers, Hurry::Now),
+            Effect::AppendMarkers(markers) => writing.write(shard, incarnation, markers, Hurry::WithNext),
+            Effect::Sync(partitions) => writing.sync(&partitions),
+            Effect::CheckCondition(check) => conditions::check(&writing.topics, shard, incarnation, check),
         };
         Self { writer, shards: Arc::new(Shards::new(limits, Arc::new(outside))), taking_over: Arc::new(Once::new()) }
     }
@@ -105,6 +110,16 @@ impl TransactionCoordinator {
             },
             None => Ok(()),
         }
+    }
+
+    /// As [`TransactionShard::recovery`], for all shards. The coordinator must have been started.
+    pub(crate) fn recovery(&self) -> Recovery {
+        let of_shard = |shard: &Arc<HostedShard>| match shard.ask(|core, _| core.recovery()) {
+            Ok(recovery) => recovery,
+            Err(ErrorCode::CoordinatorLoadInProgress) if shard.is_in_first_load() => Recovery::Running,
+            Err(_) => Recovery::Blocked,
+        };
+        self.shards().map(of_shard).max().unwrap_or(Recovery::Complete)
     }
 
     /// All shards.
@@ -159,6 +174,22 @@ impl HostedShard {
         reply: Reply<Answer>,
     ) {
         self.request(reply, |core, waiter, now, actions| core.end(transactional_id, &end(waiter), now, actions));
+    }
+
+    /// Whether a shard that is loading has met no failure so far.
+    fn is_in_first_load(&self) -> bool {
+        self.incarnation() == Incarnation::default() && !self.partition().is_closed()
+    }
+
+    /// As [`TransactionShard::commit_conditionally`].
+    pub(crate) fn commit_conditionally(
+        self: &Arc<Self>,
+        transactional_id: &Arc<str>,
+        commit: ConditionalCommit,
+    ) -> bool {
+        let mut is_decided = false;
+        self.tell(|core, now, actions| is_decided = core.commit_conditionally(transactional_id, commit, now, actions));
+        is_decided
     }
 
     /// As [`TransactionShard::verify`].

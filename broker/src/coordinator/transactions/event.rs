@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::condition::Condition;
 use crate::coordinator::runtime::WaiterId;
 
 /// A partition, by its topic's name.
@@ -76,4 +77,13 @@ pub(crate) struct End {
     pub(crate) commit: bool,
     /// As [`Init::fresh_producer_id`].
     pub(crate) fresh_producer_id: Option<i64>,
+}
+
+/// A Produce request has opened a transaction, has appended all its batches, and allows the commit.
+#[derive(Clone, Debug)]
+pub(crate) struct ConditionalCommit {
+    pub(crate) producer: ProducerIdentity,
+    /// The partitions of the batches, sorted.
+    pub(crate) partitions: Vec<TopicPartition>,
+    pub(crate) condition: Condition,
 }

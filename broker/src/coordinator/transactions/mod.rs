@@ -9,9 +9,10 @@
 //! ```
 //! A transactional id lives in one partition of `__transaction_state`; the ids of a partition are a shard. Once a
 //! decision is durable there, markers are written into every partition of the transaction; a start after a crash
-//! writes again those that may be missing.
+//! writes again those that may be missing. `condition` describes the commit that takes only one sync.
 
 pub(crate) mod action;
+pub(crate) mod condition;
 pub(crate) mod coordinator;
 pub(crate) mod event;
 pub(crate) mod limits;
@@ -20,6 +21,7 @@ mod reservation;
 pub(crate) mod shard;
 pub(crate) mod state;
 mod transaction;
+mod unsynced;
 
 #[cfg(test)]
 mod tests;

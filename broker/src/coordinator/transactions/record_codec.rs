@@ -2,19 +2,24 @@
 //!
 //! Written: value version 1, as Kafka does from transaction.version 1 on.
 
+mod stored;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use pillion_wire::codec::{decode_versioned, encode_versioned};
+use pillion_wire::messages::TransactionLogKey;
 use pillion_wire::messages::transaction_records::PartitionsSchema;
-use pillion_wire::messages::{TransactionLogKey, TransactionLogValue};
 use pillion_wire::records::Record;
 use pillion_wire::{DecodeError, EncodeError};
 use thiserror::Error;
 
-use super::event::TopicPartition;
+use super::condition::{BatchPosition, Condition};
+use super::event::{ProducerIdentity, TopicPartition};
 use super::state::TransactionState;
+use super::unsynced::CommitMarkers;
+use stored::{StoredBatch, StoredCondition, StoredMarkers, StoredValue};
 
 const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
@@ -44,6 +49,10 @@ pub(crate) struct TransactionValue {
     pub(crate) updated_ms: i64,
     /// Version of transactions the client speaks.
     pub(crate) version: i16,
+    /// The condition of a `PrepareCommit`, if it has one.
+    pub(crate) condition: Option<Condition>,
+    /// The markers of an earlier commit, if they may not be durable.
+    pub(crate) unsynced: Option<CommitMarkers>,
 }
 
 /// A record: a transactional id, and how it stands; no value forgets it.
@@ -73,8 +82,10 @@ impl TransactionRecord {
     /// About how many bytes it takes in the log.
     pub(super) fn approximate_bytes(&self) -> usize {
         const FIELDS: usize = 128;
-        let partitions = self.value.iter().flat_map(|value| &value.partitions);
-        FIELDS + self.transactional_id.len() + partitions.map(|(topic, _)| topic.len() + 8).sum::<usize>()
+        let Some(value) = &self.value else { return FIELDS + self.transactional_id.len() };
+        let partitions = value.partitions.iter().chain(value.unsynced.iter().flat_map(|markers| &markers.partitions));
+        let condition = value.condition.as_ref().map_or(0, Condition::memory_bytes);
+        FIELDS + condition + self.transactional_id.len() + partitions.map(|(topic, _)| topic.len() + 8).sum::<usize>()
     }
 }
 
@@ -100,25 +111,17 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<TransactionRe
         return Err(CodecError::Kind(kind));
     }
     let (_, key) = decode_versioned::<TransactionLogKey>(key)?;
-    let value = value.map(|value| from_wire(decode_versioned::<TransactionLogValue>(value)?.1)).transpose()?;
+    let value = value.map(|value| from_wire(decode_versioned::<StoredValue>(value)?.1)).transpose()?;
     Ok(TransactionRecord { transactional_id: key.transactional_id.into(), value })
 }
 
-fn to_wire(value: &TransactionValue) -> TransactionLogValue {
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for (topic, partition) in &value.partitions {
-        topics.entry(topic).or_default().push(*partition);
-    }
-    let partitions = topics
-        .into_iter()
-        .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.to_owned(), partition_ids })
-        .collect();
-    TransactionLogValue {
+fn to_wire(value: &TransactionValue) -> StoredValue {
+    let partitions = by_topic(&value.partitions);
+    StoredValue {
         producer_id: value.producer_id,
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
         producer_epoch: value.epoch,
-        next_producer_epoch: NONE.into(),
         transaction_timeout_ms: value.timeout_ms,
         transaction_status: value.state.number(),
         // Kafka leaves it out for an id that has begun nothing.
@@ -126,16 +129,13 @@ fn to_wire(value: &TransactionValue) -> TransactionLogValue {
         transaction_last_update_timestamp_ms: value.updated_ms,
         transaction_start_timestamp_ms: value.started_ms,
         client_transaction_version: value.version,
+        condition: value.condition.as_ref().map(condition_to_wire).unwrap_or_default(),
+        unsynced: value.unsynced.as_ref().map(markers_to_wire).unwrap_or_default(),
     }
 }
 
-fn from_wire(value: TransactionLogValue) -> Result<TransactionValue, CodecError> {
+fn from_wire(value: StoredValue) -> Result<TransactionValue, CodecError> {
     let number = value.transaction_status;
-    let topics = value.transaction_partitions.unwrap_or_default();
-    let partitions = topics.into_iter().flat_map(|PartitionsSchema { topic, partition_ids }| {
-        let topic: Arc<str> = topic.into();
-        partition_ids.into_iter().map(move |partition| (Arc::clone(&topic), partition))
-    });
     Ok(TransactionValue {
         producer_id: value.producer_id,
         previous_producer_id: value.previous_producer_id,
@@ -143,9 +143,56 @@ fn from_wire(value: TransactionLogValue) -> Result<TransactionValue, CodecError>
         epoch: value.producer_epoch,
         timeout_ms: value.transaction_timeout_ms,
         state: TransactionState::of_number(number).ok_or(CodecError::State(number))?,
-        partitions: partitions.collect(),
+        partitions: flatten(value.transaction_partitions.unwrap_or_default()),
         started_ms: value.transaction_start_timestamp_ms,
         updated_ms: value.transaction_last_update_timestamp_ms,
         version: value.client_transaction_version,
+        condition: condition_from_wire(value.condition),
+        unsynced: markers_from_wire(value.unsynced),
     })
+}
+
+fn by_topic(partitions: &[TopicPartition]) -> Vec<PartitionsSchema> {
+    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        topics.entry(topic).or_default().push(*partition);
+    }
+    topics
+        .into_iter()
+        .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.to_owned(), partition_ids })
+        .collect()
+}
+
+fn flatten(topics: Vec<PartitionsSchema>) -> Vec<TopicPartition> {
+    let partitions = topics.into_iter().flat_map(|PartitionsSchema { topic, partition_ids }| {
+        let topic: Arc<str> = topic.into();
+        partition_ids.into_iter().map(move |partition| (Arc::clone(&topic), partition))
+    });
+    partitions.collect()
+}
+
+fn condition_to_wire(condition: &Condition) -> StoredCondition {
+    let store = |&BatchPosition { topic_id, partition, last_offset }| StoredBatch { topic_id, partition, last_offset };
+    StoredCondition { leader_epoch: condition.leader_epoch, batches: condition.batches.iter().map(store).collect() }
+}
+
+fn condition_from_wire(stored: StoredCondition) -> Option<Condition> {
+    if stored.batches.is_empty() {
+        return None;
+    }
+    let load = |StoredBatch { topic_id, partition, last_offset }| BatchPosition { topic_id, partition, last_offset };
+    Some(Condition { leader_epoch: stored.leader_epoch, batches: stored.batches.into_iter().map(load).collect() })
+}
+
+fn markers_to_wire(markers: &CommitMarkers) -> StoredMarkers {
+    let CommitMarkers { producer, partitions } = markers;
+    StoredMarkers { producer_id: producer.id, producer_epoch: producer.epoch, partitions: by_topic(partitions) }
+}
+
+fn markers_from_wire(stored: StoredMarkers) -> Option<CommitMarkers> {
+    if stored.partitions.is_empty() {
+        return None;
+    }
+    let producer = ProducerIdentity { id: stored.producer_id, epoch: stored.producer_epoch };
+    Some(CommitMarkers { producer, partitions: flatten(stored.partitions) })
 }

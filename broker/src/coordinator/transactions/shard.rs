@@ -8,6 +8,7 @@
 //! is replaced; an id whose fate is decided goes on only once all its markers are written.
 
 mod adding;
+mod conditional;
 mod ending;
 mod initializing;
 mod looking;
@@ -21,7 +22,7 @@ use pillion_wire::ErrorCode;
 
 pub(crate) use looking::Listed;
 
-use super::action::{Action, Answer, Effect, Markers, Persist, Then};
+use super::action::{Action, Answer, ConditionCheck, Effect, Markers, Persist, Then};
 use super::event::{Init, MarkersWritten, TopicPartition};
 use super::limits::TransactionLimits;
 use super::record_codec::TransactionRecord;
@@ -93,6 +94,9 @@ impl TransactionShard {
     pub(crate) fn markers_written(&mut self, written: MarkersWritten, now: Moment, actions: &mut Vec<Action>) {
         let MarkersWritten { transactional_id, attempt, missing } = written;
         let Some(transaction) = self.transactions.get_mut(&transactional_id) else { return };
+        if transaction.unsynced.as_ref().is_some_and(|unsynced| unsynced.awaits(attempt)) {
+            return self.unsynced_markers_written(&transactional_id, missing, now, actions);
+        }
         if transaction.attempt.take_if(|under_way| *under_way == attempt).is_none() {
             return;
         }
@@ -102,10 +106,7 @@ impl TransactionShard {
         }
         transaction.partitions = missing.into_iter().map(|partition| (partition, 0)).collect();
         transaction.due_at = Some(now.monotonic.after(MARKERS_RETRY));
-        for waiting in std::mem::take(&mut transaction.waiting) {
-            let (Waiting::End(waiter) | Waiting::Init(Init { waiter, .. })) = waiting;
-            actions.push(Action::Answer(waiter, Answer::Refused(ErrorCode::ConcurrentTransactions)));
-        }
+        refuse_waiting(transaction, actions);
         self.schedule(&transactional_id);
     }
 
@@ -117,6 +118,10 @@ impl TransactionShard {
                 self.schedule.pop_first();
                 continue;
             };
+            if transaction.unsynced_due_at().is_some_and(|due| due <= now.monotonic) {
+                self.finish_unsynced(&transactional_id, actions);
+                continue;
+            }
             transaction.due_at = None;
             if transaction.state.is_prepared() {
                 self.write_markers(&transactional_id, actions);
@@ -167,12 +172,18 @@ impl TransactionShard {
         if !transaction.bumps_epochs() {
             transaction.classic_end_number = self.last_number + 1;
         }
+        self.write(transactional_id, Then::Nothing, actions);
+        self.serve_waiting(transactional_id, now, actions);
+    }
+
+    /// Serves the requests that have waited for the end of a transaction.
+    fn serve_waiting(&mut self, transactional_id: &Arc<str>, now: Moment, actions: &mut Vec<Action>) {
+        let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
         let answer = match transaction.has_marker_epoch() {
             true => Answer::NeedsProducerId,
             false => Answer::Producer(transaction.producer()),
         };
         let waiting = std::mem::take(&mut transaction.waiting);
-        self.write(transactional_id, Then::Nothing, actions);
         for waiting in waiting {
             match waiting {
                 Waiting::End(waiter) => actions.push(Action::Answer(waiter, answer)),
@@ -197,25 +208,33 @@ impl TransactionShard {
         self.schedule(transactional_id);
     }
 
-    /// Asks for the markers of a transaction whose fate is durable.
+    /// Asks for the markers of a transaction whose decision is durable, or first for a check of its condition.
+    ///
+    /// An earlier commit's markers come first, and this is called again once they are durable. A conditional commit also
+    /// waits for their sync, because a record names only one unsynced commit.
     fn write_markers(&mut self, transactional_id: &Arc<str>, actions: &mut Vec<Action>) {
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
+        if transaction.may_lack_markers() || transaction.condition.is_some() && transaction.unsynced.is_some() {
+            return;
+        }
         self.last_attempt += 1;
-        transaction.attempt = Some(self.last_attempt);
-        actions.push(Action::Effect(Effect::WriteMarkers(Markers {
-            transactional_id: Arc::clone(transactional_id),
-            attempt: self.last_attempt,
-            producer: transaction.producer(),
-            is_epoch_bumped: transaction.bumps_epochs(),
-            commit: transaction.state == TransactionState::PrepareCommit,
-            partitions: transaction.partitions.keys().cloned().collect(),
-        })));
+        let attempt = self.last_attempt;
+        transaction.attempt = Some(attempt);
+        actions.push(Action::Effect(match transaction.condition.as_deref() {
+            Some(condition) => Effect::CheckCondition(ConditionCheck {
+                transactional_id: Arc::clone(transactional_id),
+                attempt,
+                producer: transaction.producer(),
+                condition: condition.clone(),
+            }),
+            None => Effect::WriteMarkers(markers_of(transactional_id, transaction, attempt)),
+        }));
     }
 
     /// Puts an id where its next deadline is.
     fn schedule(&mut self, transactional_id: &Arc<str>) {
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
-        let due_at = transaction.due_at;
+        let due_at = transaction.due_at.into_iter().chain(transaction.unsynced_due_at()).min();
         if let Some(before) = std::mem::replace(&mut transaction.scheduled_at, due_at) {
             self.schedule.remove(&(before, Arc::clone(transactional_id)));
         }
@@ -230,5 +249,24 @@ impl TransactionShard {
         {
             self.schedule.remove(&(scheduled_at, Arc::clone(transactional_id)));
         }
+    }
+}
+
+fn markers_of(transactional_id: &Arc<str>, transaction: &Transaction, attempt: u64) -> Markers {
+    Markers {
+        transactional_id: Arc::clone(transactional_id),
+        attempt,
+        producer: transaction.producer(),
+        is_epoch_bumped: transaction.bumps_epochs(),
+        commit: transaction.state == TransactionState::PrepareCommit,
+        partitions: transaction.partitions.keys().cloned().collect(),
+    }
+}
+
+/// Asks the clients that wait for a transaction to retry.
+fn refuse_waiting(transaction: &mut Transaction, actions: &mut Vec<Action>) {
+    for waiting in std::mem::take(&mut transaction.waiting) {
+        let (Waiting::End(waiter) | Waiting::Init(Init { waiter, .. })) = waiting;
+        actions.push(Action::Answer(waiter, Answer::Refused(ErrorCode::ConcurrentTransactions)));
     }
 }

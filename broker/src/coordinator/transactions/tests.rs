@@ -2,6 +2,7 @@
 
 mod adding;
 mod budget;
+mod conditional;
 mod ending;
 mod expiry;
 mod fencing;

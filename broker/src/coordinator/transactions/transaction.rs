@@ -2,16 +2,18 @@
 //!
 //! Its changes are those of KIP-98, KIP-360 and KIP-890; which of them an event brings about is the shard's to say.
 //! Invariants: an epoch is given out once; the epoch of the markers that fence a producer is above the producer's; in
-//! `PrepareCommit` and `PrepareAbort` nothing but `complete` changes it.
+//! `PrepareCommit` and `PrepareAbort` nothing but `complete` changes it, except that a failed condition turns a commit into an abort.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::action::Answer;
+use super::condition::{Condition, Recovery};
 use super::event::{Init, ProducerIdentity, Protocol, TopicPartition};
 use super::record_codec::{NONE, TransactionValue};
 use super::reservation::Reservation;
 use super::state::TransactionState;
+use super::unsynced::UnsyncedCommit;
 use crate::accounting::Charge;
 use crate::coordinator::runtime::moment::{Moment, MonotonicMs};
 use crate::coordinator::runtime::{CoordinatorMemory, WaiterId};
@@ -51,6 +53,12 @@ pub(super) struct Transaction {
     pub(super) partitions: BTreeMap<TopicPartition, u64>,
     /// Empty unless the transaction is open.
     pub(super) reservation: Reservation,
+    /// The condition of a `PrepareCommit`, until it is known to hold or to have failed.
+    pub(super) condition: Option<Box<Condition>>,
+    /// Whether the transaction was read from the log with a condition, and has not ended since.
+    has_loaded_condition: bool,
+    /// An earlier commit whose markers may not be durable.
+    pub(super) unsynced: Option<Box<UnsyncedCommit>>,
     started_ms: i64,
     pub(super) updated_ms: i64,
     version: i16,
@@ -97,6 +105,8 @@ impl Transaction {
             started_ms: NONE.into(),
             updated_ms: NONE.into(),
             version: CLASSIC,
+            condition: None,
+            unsynced: None,
         })
     }
 
@@ -112,6 +122,9 @@ impl Transaction {
             state: value.state,
             partitions: value.partitions.into_iter().map(|partition| (partition, 0)).collect(),
             reservation: Reservation::default(),
+            has_loaded_condition: value.condition.is_some(),
+            condition: value.condition.map(Box::new),
+            unsynced: value.unsynced.map(UnsyncedCommit::loaded).map(Box::new),
             started_ms: value.started_ms,
             updated_ms: value.updated_ms,
             version: value.version,
@@ -139,8 +152,11 @@ impl Transaction {
     /// Updates the charge after a change.
     pub(super) fn update_charge(&mut self, transactional_id: &str) {
         self.id_charge.set(id_bytes(transactional_id));
-        self.partitions_charge
-            .set_with(|| partitions_bytes(self.partitions.keys().chain(self.reservation.partitions())));
+        self.partitions_charge.set_with(|| {
+            let unsynced = self.unsynced.iter().flat_map(|unsynced| &unsynced.markers().partitions);
+            let partitions = self.partitions.keys().chain(self.reservation.partitions()).chain(unsynced);
+            partitions_bytes(partitions) + self.condition.as_deref().map_or(0, Condition::memory_bytes)
+        });
     }
 
     /// Frees the memory of an expired id at once, so that a new id is not refused while the tombstone is synced.
@@ -180,6 +196,8 @@ impl Transaction {
             started_ms: self.started_ms,
             updated_ms: self.updated_ms,
             version: self.version,
+            condition: self.condition.as_deref().cloned(),
+            unsynced: self.unsynced.as_ref().map(|unsynced| unsynced.markers().clone()),
         }
     }
 
@@ -310,6 +328,34 @@ impl Transaction {
         self.prepare(false, now);
     }
 
+    /// Turns a conditional commit into an abort, because a crash has lost one of its batches.
+    pub(super) fn fail_condition(&mut self, now: Moment) {
+        self.condition = None;
+        self.prepare(false, now);
+    }
+
+    /// Whether a partition may lack the marker of an earlier commit.
+    pub(super) fn may_lack_markers(&self) -> bool {
+        self.unsynced.as_ref().is_some_and(|unsynced| !unsynced.is_appended())
+    }
+
+    /// How far the conditional commits that were read from the log are resolved.
+    pub(super) fn recovery(&self) -> Recovery {
+        let retry_at = if self.may_lack_markers() {
+            self.unsynced_due_at()
+        } else if self.has_loaded_condition {
+            self.due_at
+        } else {
+            return Recovery::Complete;
+        };
+        if retry_at.is_some() { Recovery::Blocked } else { Recovery::Running }
+    }
+
+    /// When the unsynced commit next needs attention.
+    pub(super) fn unsynced_due_at(&self) -> Option<MonotonicMs> {
+        self.unsynced.as_ref()?.due_at()
+    }
+
     fn prepare(&mut self, commit: bool, now: Moment) {
         self.state = if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
         self.reservation = Reservation::default();
@@ -321,6 +367,7 @@ impl Transaction {
     pub(super) fn complete(&mut self, now: Moment) {
         let is_commit = self.state == TransactionState::PrepareCommit;
         self.state = if is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort };
+        self.has_loaded_condition = false;
         if self.next_producer_id >= 0 {
             self.previous_producer_id = self.producer_id;
             (self.producer_id, self.epoch) = (self.next_producer_id, 0);

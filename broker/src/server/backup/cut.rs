@@ -36,6 +36,11 @@ pub enum CutError {
     /// A partition is offline.
     #[error("partition {0} is offline. Check the broker's log and the disk, then restart the broker")]
     Offline(String),
+    /// Conditional commits from before a crash are unresolved.
+    #[error(
+        "the recovery of transactions after a crash is not complete. Check for an offline partition or a full disk"
+    )]
+    Recovering,
     /// Segments had to be removed.
     #[error("the backup was abandoned to free disk space. Free up space, or lower log.min.free.bytes")]
     LowDisk,
@@ -151,6 +156,9 @@ impl BackupSource {
     /// # Errors
     /// [`CutError`].
     pub async fn begin_cut(&self) -> Result<PendingCut, CutError> {
+        if !leader(self.0.state.upgrade())?.await_commit_recovery(TIMEOUT).await {
+            return Err(CutError::Recovering);
+        }
         self.on_leader(|broker| PendingCut::new(broker, || Some(broker.partitions.cuts.begin()))).await
     }
 

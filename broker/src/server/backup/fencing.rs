@@ -45,6 +45,8 @@ pub(super) fn fence_members(log: &mut Log, leader_epoch: i32) -> Result<(), Cata
 /// An open transaction is aborted, and a decided one keeps its outcome. Both need the old id for their markers.
 fn fenced(value: TransactionValue, new_id: i64) -> TransactionValue {
     use TransactionState::{Empty, Ongoing, PrepareAbort, PrepareCommit, PrepareEpochFence};
+    // A cut has every batch and marker that was appended before one of its records, so each condition holds.
+    let value = TransactionValue { condition: None, unsynced: None, ..value };
     match value.state {
         Ongoing | PrepareEpochFence => {
             let epoch = value.epoch.saturating_add(1);

@@ -24,6 +24,13 @@ impl DataDirectory {
     /// Creates or locks the directory for a member of a replica set. [`DataDirectory::join`] must follow.
     pub(crate) fn open_as_member(disk: Arc<dyn Disk>, path: &Path, node_id: i32) -> Result<Self, DataDirectoryError> {
         let mut directory = Self::lock(disk, path, node_id)?;
+        // A member's format would let earlier releases in before the commits are resolved.
+        if directory.had_conditional_commits {
+            return Err(directory.refusal(
+                "it belongs to a single node that was not stopped cleanly. Start it once without --cluster, stop it \
+                 with SIGTERM or Ctrl-C, and then start it with --cluster again",
+            ));
+        }
         if directory.directory_id.is_nil() {
             directory.directory_id = Uuid::new_v4();
             directory.completed_meta =

@@ -26,6 +26,8 @@ pub(super) struct Awaited {
     pub(super) end: i64,
     /// The members that must have it, if a commit alone does not guarantee that many.
     pub(super) copies: Option<usize>,
+    /// Whether the batch belongs to a conditional commit, which succeeds even if the topic is deleted before the sync.
+    pub(super) is_decided: bool,
 }
 
 /// A response that some commits still have to confirm. It is empty once it has been sent.
@@ -49,11 +51,12 @@ pub(super) fn answer_when_durable(
         return None;
     }
     let pending = Arc::new(Pending(Mutex::new(Some(Unsent { responder, response, waiting: appended.len() }))));
-    for Awaited { place, log, end, copies } in appended {
+    for Awaited { place, log, end, copies, is_decided } in appended {
         let (pending, needed) =
             (Arc::clone(&pending), copies.and_then(|copies| Some((copies, shared.replication.clone()?))));
         let settle = move |result: Result<(), AppendError>| {
             let error = match result {
+                Err(AppendError::Deleted) if is_decided => None,
                 Err(error) => Some((ErrorCode::from(&error), Some(error.to_string()))),
                 Ok(()) if needed.is_some_and(|(copies, hub)| hub.awaited().len() + 1 < copies) => {
                     let code = ErrorCode::NotEnoughReplicasAfterAppend;

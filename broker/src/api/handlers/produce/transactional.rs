@@ -83,8 +83,8 @@ pub(super) fn authorize(call: &Call, request: &ProduceRequest) -> Result<(), Den
 
 /// Partitions that a request is to add to its transaction.
 pub(super) struct Addition {
-    transactional_id: Arc<str>,
-    producer: ProducerIdentity,
+    pub(super) transactional_id: Arc<str>,
+    pub(super) producer: ProducerIdentity,
     partitions: Vec<TopicPartition>,
 }
 

@@ -5,7 +5,7 @@
 //!
 //! Unlike in Kafka, `read_committed` consumers see a commit as soon as its markers are appended. The records and the
 //! decision are already durable, and a start writes a lost marker again. The response to EndTxn, aborts, an
-//! administrator's markers and compaction all wait for the markers' sync.
+//! administrator's markers and compaction all wait for the markers' sync. Only a conditional commit is acknowledged before it.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::coordinator::groups::coordinator::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::coordinator::groups::event::TransactionEnd;
 use crate::coordinator::runtime::Incarnation;
 use crate::metadata::catalogue::Topics;
-use crate::partition::{AppendError, Partition, SyncGroup};
+use crate::partition::{AppendError, Hurry, Partition, SyncGroup};
 use crate::storage::log::MarkerError;
 
 /// Writes markers.
@@ -51,14 +51,9 @@ impl MarkerWriter {
     }
 
     /// Writes a transaction's markers, and tells `shard` when they are durable, if it is still the same `incarnation`.
-    pub(super) fn write(&self, shard: &Arc<HostedShard>, incarnation: Incarnation, markers: Markers) {
+    pub(super) fn write(&self, shard: &Arc<HostedShard>, incarnation: Incarnation, markers: Markers, hurry: Hurry) {
         let Markers { transactional_id, attempt, producer, is_epoch_bumped, commit, partitions } = markers;
-        let topics = self.topics.snapshot();
-        let partitions: Vec<_> = partitions
-            .iter()
-            .filter_map(|(topic, index)| topics.by_name(topic)?.partition(*index).cloned())
-            .filter(|partition| !partition.is_deleted())
-            .collect();
+        let partitions = self.existing(&partitions);
         let progress = Mutex::new(Progress { open: partitions.len(), missing: Vec::new() });
         let shard = Arc::clone(shard);
         let writing = Arc::new(Writing { shard, incarnation, transactional_id, attempt, progress });
@@ -66,26 +61,49 @@ impl MarkerWriter {
             return writing.tell(Vec::new());
         }
         let (_one_sync, mut committed) = (SyncGroup::open(), Vec::new());
-        for partition in partitions {
-            let written = self.append(&partition, producer, commit, is_epoch_bumped);
-            let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));
+        for partition in &partitions {
+            let written = self.append(partition, producer, commit, is_epoch_bumped, hurry);
+            let (writing, of) = (Arc::clone(&writing), Arc::clone(partition));
             let done = move |result| writing.one_done(&of, result);
             match written {
                 Ok(next_offset) => {
                     if commit {
-                        committed.push((Arc::clone(&partition), next_offset - 1));
+                        committed.push((Arc::clone(partition), next_offset - 1));
                     }
-                    self.when_durable(&partition, next_offset, (producer.id, commit), done);
+                    self.when_durable(partition, next_offset, (producer.id, commit), done);
                 }
                 // It is there already, or one of a later epoch is, which ended the transaction too.
                 Err(AppendError::Marker(_)) => {
                     let log_end_offset = partition.offsets().log_end_offset;
-                    self.when_durable(&partition, log_end_offset, (producer.id, commit), done);
+                    self.when_durable(partition, log_end_offset, (producer.id, commit), done);
                 }
                 Err(error) => done(Err(error)),
             }
         }
         Partition::show_committed(&committed);
+        if matches!(hurry, Hurry::WithNext) && committed.len() == partitions.len() {
+            writing.shard.tell_incarnation(incarnation, |core, now, actions| {
+                core.markers_appended(&writing.transactional_id, attempt, now, actions);
+            });
+        } else if committed.len() < partitions.len() {
+            // The shard now waits for the markers' sync, which neither this attempt nor an earlier one may have started.
+            partitions.iter().for_each(Partition::sync_soon);
+        }
+    }
+
+    /// Starts one sync for these partitions.
+    pub(super) fn sync(&self, partitions: &[TopicPartition]) {
+        let _one_sync = SyncGroup::open();
+        self.existing(partitions).iter().for_each(Partition::sync_soon);
+    }
+
+    fn existing(&self, partitions: &[TopicPartition]) -> Vec<Arc<Partition>> {
+        let topics = self.topics.snapshot();
+        partitions
+            .iter()
+            .filter_map(|(topic, index)| topics.by_name(topic)?.partition(*index).cloned())
+            .filter(|partition| !partition.is_deleted())
+            .collect()
     }
 
     /// Ends a transaction that no shard has open. The marker has the next epoch: its producer must not go on in it.
@@ -96,7 +114,7 @@ impl MarkerWriter {
         commit: bool,
     ) -> Result<(), AppendError> {
         let fencing = ProducerIdentity { epoch: producer.epoch.saturating_add(1), ..producer };
-        let next_offset = self.append(partition, fencing, commit, true)?;
+        let next_offset = self.append(partition, fencing, commit, true, Hurry::Now)?;
         self.when_durable(partition, next_offset, (producer.id, commit), drop);
         Ok(())
     }
@@ -108,10 +126,11 @@ impl MarkerWriter {
         producer: ProducerIdentity,
         commit: bool,
         is_epoch_bumped: bool,
+        hurry: Hurry,
     ) -> Result<i64, AppendError> {
         let end = |coordinator_epoch| {
             let marker = EndTransactionMarker { commit, coordinator_epoch };
-            partition.end_transaction(producer.id, producer.epoch, marker, is_epoch_bumped)
+            partition.append_marker(producer.id, producer.epoch, marker, is_epoch_bumped, hurry)
         };
         match end(self.coordinator_epoch) {
             // An administrator's tool chose that epoch: there is no other coordinator than this one.

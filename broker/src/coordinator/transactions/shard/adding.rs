@@ -147,7 +147,7 @@ impl TransactionShard {
             Err(ErrorCode::InvalidProducerIdMapping)
         } else if transaction.epoch != producer.epoch {
             Err(ErrorCode::ProducerFenced)
-        } else if transaction.state.is_prepared() {
+        } else if transaction.state.is_prepared() || transaction.may_lack_markers() {
             Err(ErrorCode::ConcurrentTransactions)
         } else if transaction.has_marker_epoch() && transaction.state != TransactionState::Ongoing {
             Err(ErrorCode::ProducerFenced)

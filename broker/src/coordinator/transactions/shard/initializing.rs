@@ -62,6 +62,7 @@ impl TransactionShard {
             (Next::Wait, _) => match self.transactions.get_mut(transactional_id) {
                 Some(transaction) if transaction.waiting.len() < WAITING_MAX => {
                     transaction.waiting.push(Waiting::Init(init));
+                    self.sync_markers(transactional_id, actions);
                 }
                 _ => actions.push(Action::Answer(waiter, Answer::Refused(ErrorCode::ConcurrentTransactions))),
             },
@@ -89,6 +90,8 @@ impl TransactionShard {
         match transaction.state {
             TransactionState::Ongoing => Ok(Next::Fence),
             state if state.is_prepared() => Ok(Next::Wait),
+            // The new producer may read its predecessor's records, and expects every marker below the high watermark.
+            _ if transaction.unsynced.is_some() => Ok(Next::Wait),
             _ => Ok(Next::HandOver),
         }
     }

@@ -8,6 +8,7 @@ use super::super::event::TopicPartition;
 use super::super::record_codec::{TransactionRecord, TransactionValue};
 use super::super::state::TransactionState;
 use super::super::transaction::Transaction;
+use super::super::unsynced::CommitMarkers;
 use super::TransactionShard;
 use crate::accounting::Charge;
 use crate::coordinator::runtime::moment::{Moment, MonotonicMs};
@@ -48,11 +49,16 @@ impl TransactionShard {
     }
 
     /// Each partition that is to get a marker, with its producer's id; and the highest epoch that its records can have.
+    /// If a partition is listed twice, the later entry has the higher epoch.
     pub(crate) fn awaiting_markers(&self) -> impl Iterator<Item = ((i64, TopicPartition), i16)> {
         self.transactions.values().flat_map(|one| {
             let is_bumped = one.bumps_epochs() && one.state != TransactionState::Ongoing && !one.has_marker_epoch();
             let epoch = one.producer().epoch - i16::from(is_bumped);
-            one.partitions.keys().map(move |partition| ((one.producer_id, partition.clone()), epoch))
+            let unsynced = one.unsynced.iter().flat_map(|unsynced| {
+                let CommitMarkers { producer, partitions } = unsynced.markers();
+                partitions.iter().map(|partition| ((producer.id, partition.clone()), producer.epoch.saturating_sub(1)))
+            });
+            unsynced.chain(one.partitions.keys().map(move |partition| ((one.producer_id, partition.clone()), epoch)))
         })
     }
 
@@ -84,7 +90,8 @@ impl TransactionShard {
         let expiration_ms = i64::try_from(self.limits.id_expiration.as_millis()).unwrap_or(i64::MAX);
         let oldest_kept = now.wall_ms.saturating_sub(expiration_ms);
         let is_expired = |transaction: &Transaction| {
-            transaction.state.is_idle() && transaction.is_settled() && transaction.updated_ms <= oldest_kept
+            let is_finished = transaction.state.is_idle() && transaction.unsynced.is_none();
+            is_finished && transaction.is_settled() && transaction.updated_ms <= oldest_kept
         };
         let expired = self.transactions.iter().filter(|(_, transaction)| is_expired(transaction));
         let expired: Vec<Arc<str>> = expired.map(|(id, _)| Arc::clone(id)).take(FORGOTTEN_MAX).collect();

@@ -47,6 +47,7 @@ impl TransactionShard {
                 state if state.is_prepared() => self.write_markers(&transactional_id, actions),
                 _ => {}
             }
+            self.finish_unsynced(&transactional_id, actions);
             self.schedule(&transactional_id);
         }
         self.expire(now, actions);

@@ -40,6 +40,8 @@ pub(super) struct Harness {
     pub(super) markers: VecDeque<Markers>,
     /// All markers asked for.
     pub(super) all_markers: Vec<Markers>,
+    /// The effects of conditional commits that a test has not carried out yet.
+    pub(super) effects: VecDeque<Effect>,
     next_producer_id: i64,
     answers: HashMap<WaiterId, Answer>,
     waiters: u64,
@@ -62,6 +64,7 @@ impl Harness {
             log: Vec::new(),
             markers: VecDeque::new(),
             all_markers: Vec::new(),
+            effects: VecDeque::new(),
             next_producer_id: FIRST_PRODUCER_ID,
             answers: HashMap::new(),
             waiters: 0,
@@ -108,6 +111,7 @@ impl Harness {
                     self.all_markers.push(markers.clone());
                     self.markers.push_back(markers);
                 }
+                Action::Effect(effect) => self.effects.push_back(effect),
             }
         }
         while self.is_log_prompt && !self.in_flight.is_empty() {
@@ -184,6 +188,7 @@ impl Harness {
     pub(super) fn restart(&mut self) {
         self.in_flight.clear();
         self.markers.clear();
+        self.effects.clear();
         self.shard = TransactionShard::new(Arc::clone(&self.limits));
         for record in self.log.clone() {
             self.shard.replay(record);

@@ -77,6 +77,8 @@ fn value() -> impl Strategy<Value = TransactionValue> {
             started_ms: times.1,
             updated_ms: times.2,
             version: times.3,
+            condition: None,
+            unsynced: None,
         }
     })
 }

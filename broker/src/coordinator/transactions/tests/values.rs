@@ -43,5 +43,7 @@ pub(super) fn written(producer: ProducerIdentity, state: TransactionState) -> Tr
         started_ms: WALL_START_MS,
         updated_ms: WALL_START_MS,
         version: 0,
+        condition: None,
+        unsynced: None,
     }
 }

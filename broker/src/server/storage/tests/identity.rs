@@ -92,3 +92,13 @@ fn a_members_directory_runs_alone_only_when_the_operator_asks_and_then_cannot_re
     alone(&disk, create_topic).expect("runs");
     assert!(open_as_member(&disk).join(CLUSTER_ID, false).is_err());
 }
+
+#[test]
+fn a_single_node_must_resolve_its_conditional_commits_before_it_joins() {
+    let disk = SimulatedDisk::new();
+    alone(&disk, BrokerState::enable_conditional_commits).expect("runs");
+    drop(open_as_member(&disk));
+    crate::storage::data_directory::mark_conditional(&disk, Path::new("/data"), true).expect("writes");
+    let refusal = DataDirectory::open_as_member(Arc::new(disk), Path::new("/data"), 1).err().expect("a refusal");
+    assert!(in_words(&refusal).contains("Start it once without --cluster"), "{refusal:?}");
+}

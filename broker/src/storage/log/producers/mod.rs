@@ -107,6 +107,11 @@ impl ProducerStates {
             .is_some_and(|producer| producer.epoch() == producer_epoch && producer.open_transaction().is_some())
     }
 
+    /// The epoch of a producer's last batch or marker.
+    pub(crate) fn epoch_of(&self, producer_id: i64) -> Option<i16> {
+        self.producer(producer_id).map(Producer::epoch)
+    }
+
     /// The epoch of the transaction that a producer has open here.
     pub(crate) fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
         self.producer(producer_id).filter(|producer| producer.open_transaction().is_some()).map(Producer::epoch)

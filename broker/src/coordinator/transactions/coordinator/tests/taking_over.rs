@@ -25,6 +25,8 @@ fn value(state: TransactionState, epoch: i16, version: i16) -> TransactionValue 
         started_ms: 1,
         updated_ms: crate::clock::now_ms(),
         version,
+        condition: None,
+        unsynced: None,
     }
 }
 

@@ -1,0 +1,80 @@
+//! Checks the condition of a conditional commit against the partitions.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::super::action::ConditionCheck;
+use super::super::condition::{BatchPosition, Evidence};
+use super::HostedShard;
+use crate::coordinator::runtime::Incarnation;
+use crate::metadata::catalogue::Topics;
+use crate::partition::{AppendError, Partition};
+
+/// A check that waits for the syncs of its batches.
+struct RunningCheck {
+    shard: Arc<HostedShard>,
+    incarnation: Incarnation,
+    check: ConditionCheck,
+    /// The evidence of the batches that have reported so far.
+    evidence: Mutex<Vec<Evidence>>,
+}
+
+/// Reports the state of the batches to `shard`, if it is still the same `incarnation`.
+pub(super) fn check(topics: &Topics, shard: &Arc<HostedShard>, incarnation: Incarnation, check: ConditionCheck) {
+    let running = Arc::new(RunningCheck { shard: Arc::clone(shard), incarnation, check, evidence: Mutex::default() });
+    let topics = topics.snapshot();
+    for batch in &running.check.condition.batches {
+        match topics.by_id(&batch.topic_id).and_then(|topic| topic.partition(batch.partition)) {
+            Some(partition) => running.examine(partition, batch),
+            None => running.report(Evidence::Durable),
+        }
+    }
+}
+
+impl RunningCheck {
+    fn examine(self: &Arc<Self>, partition: &Arc<Partition>, batch: &BatchPosition) {
+        let ConditionCheck { producer, condition, .. } = &self.check;
+        match partition.has_lost(batch.last_offset, condition.leader_epoch) {
+            None => self.report_closed(partition),
+            Some(true) => self.report(Evidence::Lost),
+            // An abort marker cannot have raised the epoch, because a durable abort would have replaced the condition.
+            Some(false) if partition.producer_epoch(producer.id) >= Some(producer.epoch) => {
+                self.report(Evidence::Committed);
+            }
+            Some(false) => {
+                let running = Arc::clone(self);
+                let awaited = Arc::clone(partition);
+                let report = move |result: Result<(), AppendError>| match result {
+                    Ok(()) => running.report(Evidence::Durable),
+                    Err(_) => running.report_closed(&awaited),
+                };
+                partition.when_durable(batch.last_offset + 1, Box::new(report));
+            }
+        }
+    }
+
+    fn report_closed(&self, partition: &Partition) {
+        if partition.is_deleted() {
+            return self.report(Evidence::Durable);
+        }
+        tracing::warn!(
+            transactional_id = %self.check.transactional_id, topic = %partition.topic(), partition = partition.index(),
+            "cannot complete a transaction while this partition is offline. Check the disk, then restart the broker"
+        );
+        self.report(Evidence::Unknown);
+    }
+
+    fn report(&self, evidence: Evidence) {
+        let mut reported = self.evidence.lock();
+        reported.push(evidence);
+        if reported.len() < self.check.condition.batches.len() {
+            return;
+        }
+        let decisive = reported.iter().copied().fold(evidence, Evidence::max);
+        drop(reported);
+        self.shard.tell_incarnation(self.incarnation, |core, now, actions| {
+            core.condition_checked(&self.check, decisive, now, actions);
+        });
+    }
+}
