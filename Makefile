@@ -118,6 +118,10 @@ simulate: ## Check the log against a model on a simulated failing disk until a c
 	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		log::simulation::stories_without_end
 
+simulate-commits: ## Check conditional commits on a whole broker with a simulated failing disk; STORIES=1000, SEED=n is the first
+	PILLION_SEED=$(or $(SEED),0) PILLION_STORIES=$(or $(STORIES),1000) $(CARGO) test --package pillion-broker --test over_sockets -- \
+		conditional_commits_stay_atomic_with_further_seeds
+
 simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
 	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		--test-threads=1 membership::
@@ -337,7 +341,7 @@ bench-overhead: ## Benchmark the cost to an idle database, and to commits on a s
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@BENCHMARK=overhead.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
 
-bench-slow-disk: ## Benchmark latency with 2 ms more per sync, beside Debezium and a LISTEN/NOTIFY relay; ONLY="consumer worker", PILLION=program
+bench-slow-disk: ## Benchmark latency with 2 ms more per sync, beside Debezium and a LISTEN/NOTIFY relay; ONLY="consumer synced limit worker", PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@export BENCHMARK=slow_disk.py; $(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
 

@@ -2,6 +2,7 @@
 
 mod bad_requests;
 mod classic;
+mod conditional;
 mod early_appends;
 mod epoch_bump;
 mod journal;
@@ -12,5 +13,6 @@ mod many_partitions;
 mod power_cuts;
 pub(crate) mod producer;
 mod regressions;
+mod simulation;
 mod versions;
 pub(crate) mod view;

@@ -31,11 +31,6 @@ fn journal_records(machine: &Machine, configs: &[(&str, &str)]) -> Vec<String> {
     values
 }
 
-fn format(machine: &Machine) -> String {
-    let meta = String::from_utf8(machine.read("/data/meta.properties").expect("exists")).expect("is text");
-    meta.lines().find_map(|line| line.strip_prefix("pillion.format=")).expect("has a format").to_owned()
-}
-
 #[test]
 fn a_commit_to_24_partitions_needs_no_more_syncs_than_one_to_a_single_partition() {
     let machine = Machine::new(&[("log.journal.bytes", "1048576")]);
@@ -77,7 +72,7 @@ fn a_waiting_fetch_returns_all_partitions_of_a_commit_at_once() {
 #[test]
 fn the_directory_has_format_2_only_while_the_journal_exists() {
     let mut machine = Machine::new(&[]);
-    let state = |machine: &Machine| (format(machine), machine.read(JOURNAL).is_some());
+    let state = |machine: &Machine| (machine.format(), machine.read(JOURNAL).is_some());
     assert_eq!(state(&machine), ("1".to_owned(), false));
     let values = journal_records(&machine, &[]);
     machine.lose_unsynced();

@@ -32,7 +32,12 @@ pub(crate) struct Machine {
 impl Machine {
     /// A running broker on an empty disk.
     pub(crate) fn new(settings: &[(&'static str, &'static str)]) -> Self {
-        let mut machine = Self { disk: SimulatedDisk::new(), broker: None, settings: [&SETTINGS, settings].concat() };
+        Self::on(SimulatedDisk::new(), settings)
+    }
+
+    /// A running broker on `disk`.
+    pub(crate) fn on(disk: SimulatedDisk, settings: &[(&'static str, &'static str)]) -> Self {
+        let mut machine = Self { disk, broker: None, settings: [&SETTINGS, settings].concat() };
         machine.start();
         machine
     }
@@ -48,6 +53,16 @@ impl Machine {
 
     pub(crate) fn client(&self) -> Client {
         self.broker.as_ref().expect("it runs").client()
+    }
+
+    pub(crate) fn broker(&self) -> &TestBroker {
+        self.broker.as_ref().expect("it runs")
+    }
+
+    /// The data directory's format version.
+    pub(crate) fn format(&self) -> String {
+        let meta = String::from_utf8(self.read("/data/meta.properties").expect("exists")).expect("is text");
+        meta.lines().find_map(|line| line.strip_prefix("pillion.format=")).expect("has a format").to_owned()
     }
 
     pub(crate) fn snapshot(&self) -> BrokerSnapshot {

@@ -1,0 +1,129 @@
+//! The commit that takes one sync. `simulation` covers its recovery at large.
+
+use std::path::Path;
+
+use pillion_broker::Disk;
+use pillion_broker::internal::backup::CutError;
+use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
+use pillion_wire::messages::ApiVersionsRequest;
+
+use super::machine::{Machine, batch_now, first_error, produce_all, transactional};
+use super::producer::{ID, Identity, end, find_coordinator, init, read_committed};
+use crate::backups::block_on;
+use crate::support::{Client, create_topic, delete_topic, eventually, list_offset, produce};
+
+/// Each partition then has a sync of its own, which a test can hold.
+const NO_JOURNAL: [(&str, &str); 1] = [("log.journal.bytes", "0")];
+
+fn begin(settings: &[(&'static str, &'static str)]) -> (Machine, Client, Identity) {
+    let machine = Machine::new(settings);
+    let mut client = machine.client();
+    find_coordinator(&mut client);
+    for topic in ["a", "b"] {
+        create_topic(&mut client, topic, 1, &[]);
+        assert_eq!(produce(&mut client, topic, 0, batch_now("first", None)).error_code, 0);
+    }
+    let producer = init(&mut client, ID, 5);
+    (machine, client, producer)
+}
+
+fn whole(producer: Identity, topics: &[&str]) -> ExtendedProduceRequest {
+    let batches = topics.iter().map(|topic| (*topic, 0, batch_now("event", transactional(producer, 0))));
+    ExtendedProduceRequest::new(produce_all(batches), true)
+}
+
+fn commit(client: &mut Client, producer: Identity, topics: &[&str]) -> Identity {
+    assert_eq!(first_error(&client.call(&whole(producer, topics), 12)), 0);
+    end(client, producer, true, 5)
+}
+
+/// Waits until the coordinator's log durably has the producer, its addition and its decision.
+fn await_decision(machine: &Machine) {
+    let mut client = machine.client();
+    eventually("the decision", || list_offset(&mut client, "__transaction_state", 0, -1).offset >= 3);
+}
+
+#[test]
+fn each_commit_takes_one_sync_which_also_covers_the_previous_markers() {
+    let (machine, mut client, mut producer) = begin(&[("log.journal.bytes", "1048576")]);
+    eventually("four commits with four syncs", || {
+        let before = machine.snapshot().syncs.count();
+        for topics in [&["a"][..], &["b"], &["a", "b"], &["b"]] {
+            producer = commit(&mut client, producer, topics);
+        }
+        machine.snapshot().syncs.count() - before == 4
+    });
+}
+
+#[test]
+fn only_a_connector_of_a_syncing_broker_is_offered_conditional_commits() {
+    for (durability, name, is_offered) in
+        [("sync", "pillion", true), ("sync", "other", false), ("async", "pillion", false)]
+    {
+        let machine = Machine::new(&[("log.durability", durability)]);
+        let request = ApiVersionsRequest {
+            client_software_name: name.to_owned(),
+            client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
+        };
+        let features = machine.client().call(&request, 3).finalized_features;
+        assert_eq!(features.iter().any(|feature| feature.name == CONDITIONAL_COMMIT_FEATURE), is_offered);
+    }
+}
+
+#[test]
+fn a_topic_that_is_deleted_before_its_sync_does_not_fail_the_commit() {
+    let (machine, mut client, producer) = begin(&NO_JOURNAL);
+    let held = machine.disk.hold_syncs_of("/data/b-0");
+    client.send(&whole(producer, &["a", "b"]), 12);
+    await_decision(&machine);
+    assert_eq!(read_committed(&mut machine.client(), "a", 0), ["first"]);
+    delete_topic(&mut machine.client(), "b");
+    drop(held);
+    assert_eq!(first_error(&client.receive::<ExtendedProduceRequest>(12)), 0);
+    end(&mut client, producer, true, 5);
+    assert_eq!(read_committed(&mut client, "a", 0), ["first", "event"]);
+}
+
+#[test]
+fn earlier_releases_and_backups_are_refused_until_a_lost_batch_is_resolved() {
+    let (mut machine, mut client, producer) = begin(&NO_JOURNAL);
+    assert_eq!(machine.format(), "1");
+    let held = machine.disk.hold_syncs_of("/data/b-0");
+    client.send(&whole(producer, &["a", "b"]), 12);
+    await_decision(&machine);
+    machine.cut_power();
+    drop(held);
+    machine.lose_unsynced();
+    assert_eq!(machine.format(), "4");
+
+    let coordinator = "/data/__transaction_state-0/00000000000000000000.log";
+    machine.disk.fail_writes_of(coordinator, true);
+    machine.start();
+    assert!(matches!(block_on(machine.broker().backups().begin_cut()), Err(CutError::Recovering)));
+    machine.stop();
+    assert_eq!(machine.format(), "4");
+
+    machine.disk.fail_writes_of(coordinator, false);
+    machine.start();
+    machine.stop();
+    assert_eq!(machine.format(), "1");
+    let mut client = machine.start();
+    init(&mut client, ID, 5);
+    assert_eq!(read_committed(&mut client, "a", 0), ["first"]);
+}
+
+#[test]
+fn one_marker_proves_a_commit_although_another_partition_is_given_up() {
+    let (mut machine, mut client, producer) = begin(&NO_JOURNAL);
+    create_topic(&mut client, "c", 1, &[]);
+    commit(&mut client, producer, &["a", "b", "c"]);
+    let held = machine.disk.hold_syncs_of("/data/b-0");
+    assert_eq!(produce(&mut client, "a", 0, batch_now("syncs the marker", None)).error_code, 0);
+    machine.cut_power();
+    drop(held);
+    machine.lose_unsynced();
+    machine.disk.remove(Path::new("/data/c-0")).expect("removes");
+    let mut client = machine.start();
+    eventually("the missing marker", || read_committed(&mut client, "b", 0) == ["first", "event"]);
+}
