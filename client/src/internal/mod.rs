@@ -13,6 +13,7 @@ pub use crate::consumer::rationing::{
 pub use crate::producer::partition_of_key;
 pub use crate::security::{redirect, security_settings};
 pub use crate::transaction::epoch::epoch_lag;
+pub use crate::transaction::send_last;
 
 /// Whether ACLs may hide topics and groups from a listing. Kafka's protocol does not report that, but normally only a
 /// user whom no ACL restricts may act as a broker.

@@ -283,6 +283,7 @@ impl Accumulator {
     fn gather(&mut self, node: i32, now: Instant, cluster: &Cluster) -> Outgoing {
         let mut batches: Vec<(Slot, Batch)> = Vec::new();
         let mut bytes = 0;
+        let sealed = self.gate.sealed_and_unsent();
         for _ in 0..self.active.len() {
             let Some(slot) = self.active.pop_front() else { break };
             let Partition { topic, queue, .. } = &self.partitions[slot];
@@ -305,7 +306,8 @@ impl Accumulator {
         let left = batches.iter().map(|(_, batch)| batch.deadline.saturating_duration_since(now)).min();
         let timeout = left.unwrap_or(Duration::MAX).min(self.settings.request_timeout);
         self.in_flight.entry(node).or_default().push_back(now + timeout);
-        Outgoing { node, batches, timeout }
+        let is_whole_transaction = sealed.is_some_and(|transaction| !self.may_hold_records_of(transaction));
+        Outgoing { node, batches, timeout, is_whole_transaction }
     }
 
     /// Takes in what came of a request; answers the batches whose fate is known now.

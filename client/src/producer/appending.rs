@@ -40,10 +40,15 @@ impl Dispatch {
     }
 
     /// Queues records of a transaction in order, up to the first that cannot be, and sends what can be sent.
+    /// If they are the last ones before its commit, `completed` is the transaction's number.
     ///
     /// # Errors
     /// Why a record could not be queued; its transaction is doomed.
-    pub(super) fn append_all(&self, records: impl Iterator<Item = (Arc<str>, Pending)>) -> Result<(), ProduceError> {
+    pub(super) fn append_all(
+        &self,
+        records: impl Iterator<Item = (Arc<str>, Pending)>,
+        completed: Option<u64>,
+    ) -> Result<(), ProduceError> {
         let cluster = self.client.metadata.cluster();
         let mut refused = None;
         {
@@ -54,6 +59,9 @@ impl Dispatch {
                     refused = Some(*kept);
                     break;
                 }
+            }
+            if let (Some(transaction), None) = (completed, &refused) {
+                state.accumulator.gate().seal(transaction);
             }
         }
         if let Some((pending, error)) = refused {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
 use pillion_wire::messages::ProduceRequest;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::TaskTracker;
@@ -171,7 +172,7 @@ impl Dispatch {
 
     /// Encodes a request and submits it.
     fn send(&self, outgoing: Outgoing, targets: Vec<Target>) {
-        let Outgoing { node, batches, timeout } = outgoing;
+        let Outgoing { node, batches, timeout, mut is_whole_transaction } = outgoing;
         let mut encoded = Vec::with_capacity(batches.len());
         let mut sent = Sent { node, version: 0, batches: Vec::with_capacity(batches.len()), targets: Vec::new() };
         let mut unbuildable = Vec::new();
@@ -188,6 +189,7 @@ impl Dispatch {
             }
         }
         if !unbuildable.is_empty() {
+            is_whole_transaction = false;
             self.settle_unsent(unbuildable);
         }
         let connection = self.pool.established(node).ok_or(ConnectionError::UnknownBroker { node });
@@ -200,15 +202,19 @@ impl Dispatch {
         match ready {
             Ok((connection, version)) => {
                 sent.version = version;
-                self.submit(&connection, encoded, sent, timeout);
+                let commits = is_whole_transaction && connection.finalized_feature(CONDITIONAL_COMMIT_FEATURE) > 0;
+                if commits {
+                    self.lock().accumulator.gate().note_early_commit();
+                }
+                let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+                let message = request::build(self.transactional_id.clone(), self.acks.code(), timeout_ms, encoded);
+                self.submit(&connection, &ExtendedProduceRequest::new(message, commits), sent, timeout);
             }
             Err(error) => self.lost(sent, &error),
         }
     }
 
-    fn submit(&self, connection: &Arc<Connection>, encoded: Vec<(Target, Bytes)>, sent: Sent, timeout: Duration) {
-        let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        let message = request::build(self.transactional_id.clone(), self.acks.code(), timeout_ms, encoded);
+    fn submit(&self, connection: &Arc<Connection>, message: &ExtendedProduceRequest, sent: Sent, timeout: Duration) {
         let version = sent.version;
         let (this, answering) = (self.this.clone(), Arc::downgrade(connection));
         let acks = self.acks;
@@ -224,9 +230,9 @@ impl Dispatch {
             }
         });
         if acks == Acks::None {
-            connection.submit_unanswered(&message, version, completion);
+            connection.submit_unanswered(message, version, completion);
         } else {
-            connection.submit(&message, version, timeout, completion);
+            connection.submit(message, version, timeout, completion);
         }
     }
 

@@ -33,6 +33,10 @@ pub(super) struct Gate {
     enlisting: bool,
     /// The last transaction of which a batch was handed out.
     sent: u64,
+    /// The transactions that will be committed with exactly the records that are queued for them.
+    sealed: Vec<u64>,
+    /// The last transaction that a broker was allowed to commit without EndTxn.
+    early_commit: u64,
     doomed: Vec<Doomed>,
     /// How many of them the coordinator's side has been told of.
     told: usize,
@@ -63,6 +67,7 @@ impl Gate {
     /// Lets a transaction's records out; nothing before it is of interest any more.
     pub(super) fn release(&mut self, number: u64, enlisting: bool) {
         (self.released, self.enlisting) = (number, enlisting);
+        self.sealed.retain(|sealed| *sealed >= number);
         let before = self.doomed.len();
         let passed = self.doomed.iter().rfind(|doomed| doomed.to < number).map(|doomed| doomed.cause.clone());
         self.passed = passed.or(self.passed.take());
@@ -88,6 +93,28 @@ impl Gate {
     /// Whether a batch of a transaction was handed out.
     pub(super) fn has_sent(&self, transaction: u64) -> bool {
         self.sent >= transaction
+    }
+
+    /// Records that all records of a transaction are queued, and that its caller commits it.
+    pub(super) fn seal(&mut self, transaction: u64) {
+        self.sealed.push(transaction);
+    }
+
+    /// The released transaction, if it is sealed and none of its records has been sent or has failed.
+    pub(super) fn sealed_and_unsent(&self) -> Option<u64> {
+        let number = self.released;
+        let is_intact = !self.has_sent(number) && self.doom_of(number).is_none();
+        (is_intact && !self.enlisting && self.sealed.contains(&number)).then_some(number)
+    }
+
+    /// Records that a request allows the broker to commit the released transaction.
+    pub(super) fn note_early_commit(&mut self) {
+        self.early_commit = self.released;
+    }
+
+    /// Whether a broker may have committed a transaction without EndTxn.
+    pub(super) fn may_be_committed(&self, transaction: u64) -> bool {
+        self.early_commit == transaction
     }
 
     /// Dooms a transaction and those begun behind it, unless it is doomed already.

@@ -47,7 +47,7 @@ pub(crate) use gate::Doomed;
 pub(crate) use partition::Identity;
 pub use partitioner::{murmur2, partition_of_key};
 pub use record::{Delivered, ProducerRecord};
-pub(crate) use transactions::Unenlisted;
+pub(crate) use transactions::{Sequel, Unenlisted};
 
 use accumulator::Accumulator;
 use batch::Pending;
@@ -141,6 +141,7 @@ impl Producer {
         records: Vec<(ProducerRecord, Option<Watch>)>,
         transaction: u64,
         group: &TaskTracker,
+        sequel: Sequel,
     ) -> Result<(), ProduceError> {
         let mut records = records.into_iter().map(|(record, watch)| (parts(record), watch)).peekable();
         while records.peek().is_some() {
@@ -171,7 +172,7 @@ impl Producer {
             }
             let queued = Instant::now();
             let deadline = queued + self.dispatch.delivery_timeout;
-            self.dispatch.append_all(taken.into_iter().map(|((topic, partition, record), watch, bytes)| {
+            let pending = taken.into_iter().map(|((topic, partition, record), watch, bytes)| {
                 let pending = Pending {
                     record,
                     partition,
@@ -184,7 +185,9 @@ impl Producer {
                     unsettled: group.token(),
                 };
                 (topic, pending)
-            }))?;
+            });
+            let is_complete = sequel == Sequel::Commit && records.peek().is_none();
+            self.dispatch.append_all(pending, is_complete.then_some(transaction))?;
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub(super) struct Outgoing {
     pub(super) batches: Vec<(Slot, Batch)>,
     /// How long its answer may take.
     pub(super) timeout: Duration,
+    /// Whether this is the first attempt to send a sealed transaction, and holds all of its records.
+    pub(super) is_whole_transaction: bool,
 }
 
 /// What stands between waiting batches and their brokers.

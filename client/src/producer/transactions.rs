@@ -20,6 +20,15 @@ pub(crate) struct Unenlisted {
     pub(crate) partitions: Vec<(Arc<str>, i32)>,
 }
 
+/// The step that follows some records of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sequel {
+    /// The caller may add records or offsets, or abort.
+    Unknown,
+    /// The caller commits, and adds nothing else.
+    Commit,
+}
+
 impl Producer {
     /// As [`Producer::send`], into a transaction; `group` holds the records that it waits for when it ends.
     ///
@@ -48,8 +57,9 @@ impl Producer {
         transaction: u64,
         group: &TaskTracker,
         records: Vec<(ProducerRecord, Option<Watch>)>,
+        sequel: Sequel,
     ) -> Result<(), ProduceError> {
-        let sent = self.queue_all(records, transaction, group).await;
+        let sent = self.queue_all(records, transaction, group, sequel).await;
         if let Err(error) = &sent {
             self.dispatch.fail(transaction, AbortCause::of_record(error));
             self.dispatch.note_seen();
@@ -122,6 +132,11 @@ impl Dispatch {
     /// Whether a record of a transaction may have reached a broker.
     pub(crate) fn has_sent(&self, number: u64) -> bool {
         self.lock().accumulator.gate().has_sent(number)
+    }
+
+    /// Whether a broker may have committed a transaction without EndTxn.
+    pub(crate) fn may_be_committed(&self, number: u64) -> bool {
+        self.lock().accumulator.gate().may_be_committed(number)
     }
 
     /// Partitions with records of the released transaction that it does not include yet.

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_util::task::TaskTracker;
@@ -15,6 +16,7 @@ use super::machine::{Action, Conclusion, End, Event, Failure, Machine, Protocol,
 use super::requests::GroupOffsets;
 use super::shared::Shared;
 use super::verdict::{Verdict, judge_record};
+use crate::error::ClientError;
 use crate::producer::{Doomed, Identity, ProduceError, Producer, Unenlisted};
 
 /// What callers tell the task.
@@ -275,6 +277,11 @@ impl Driver {
                     }
                     (identity, protocol)
                 }
+                Request::End(End::Abort) if calls.dispatch.may_be_committed(number) => {
+                    let began = Instant::now();
+                    let ended = calls.end(identity, protocol, End::Abort).await;
+                    ended.map_err(|error| of_unconfirmed_abort(&calls, error, began.elapsed()))?
+                }
                 Request::End(end) => {
                     let ended = calls.end(identity, protocol, end).await;
                     ended.map_err(|error| of_ending(&calls, error))?
@@ -295,6 +302,18 @@ fn of_ending(calls: &Calls, error: CallError) -> Failure {
         CallError::Unreachable { .. } => Failure::Fatal(calls.fatal(error)),
         error => calls.failure(error),
     }
+}
+
+/// A request that allowed the broker to commit has failed, perhaps only by losing its response. Unless the coordinator
+/// confirms the abort, the transaction may be committed, so it must not be reported as aborted.
+fn of_unconfirmed_abort(calls: &Calls, error: CallError, waited: Duration) -> Failure {
+    Failure::Fatal(match error {
+        CallError::Refused { api, code, verdict: Verdict::Broken | Verdict::Abortable } => {
+            let source = Some(Box::new(ClientError::Broker { api, code, message: None }));
+            TransactionError::OutcomeUnknown { transactional_id: calls.transactional_id.clone(), waited, source }
+        }
+        error => calls.fatal(error),
+    })
 }
 
 /// What is under way, when it is done; never when nothing is.

@@ -45,7 +45,9 @@ use shared::{Commands, Filling, Shared};
 
 use crate::client::ClientShared;
 use crate::committed::{CommittedOffset, GroupMetadata};
-use crate::producer::{Acks, DeliveryHandle, Dispatch, Identity, ProduceError, Producer, ProducerRecord, Watch};
+use crate::producer::{
+    Acks, DeliveryHandle, Dispatch, Identity, ProduceError, Producer, ProducerRecord, Sequel, Watch,
+};
 
 /// Transactions begun and not ended, at most.
 const IN_FLIGHT_MAX: usize = 16;
@@ -174,7 +176,7 @@ impl Transaction {
     /// # Errors
     /// As [`Transaction::send`], for the first that fails; those before it may be queued.
     pub async fn send_all(&self, records: Vec<(ProducerRecord, Option<Watch>)>) -> Result<(), ProduceError> {
-        self.producer.send_all_in(self.number, &self.group, records).await
+        self.producer.send_all_in(self.number, &self.group, records, Sequel::Unknown).await
     }
 
     /// Has offsets committed for a consumer group with the transaction: of a partition given twice the last one.
@@ -207,6 +209,20 @@ impl Transaction {
         }
         TransactionOutcome { told, dispatch: dispatch.clone() }
     }
+}
+
+/// As [`Transaction::send_all`], for a transaction's last records. After a success, the caller must call
+/// [`Transaction::commit`] and nothing else, because pillion's broker commits a transaction that fits into one request at once.
+/// A record may report a failure although it was committed, so only the transaction's outcome counts.
+///
+/// # Errors
+/// As [`Transaction::send_all`].
+pub async fn send_last(
+    transaction: &Transaction,
+    records: Vec<(ProducerRecord, Option<Watch>)>,
+) -> Result<(), ProduceError> {
+    let sequel = if transaction.offsets.is_empty() { Sequel::Commit } else { Sequel::Unknown };
+    transaction.producer.send_all_in(transaction.number, &transaction.group, records, sequel).await
 }
 
 impl Drop for Transaction {

@@ -6,6 +6,7 @@
 mod beginning;
 mod broker;
 mod commits;
+mod conditional_commits;
 mod database;
 mod disk_full;
 mod production;

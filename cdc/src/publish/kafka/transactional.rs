@@ -2,17 +2,18 @@
 //!
 //! Invariant: whoever takes over has first fenced the producer before it, so that the progress it then reads is final.
 //!
-//! On pillion's broker, a small commit usually costs three syncs however many partitions it touches: one for the added
-//! partitions, the rows and the progress, one for the decision, and one for the markers. Records are gathered
-//! before they are sent, so that a few rows leave together with their progress record.
+//! Records are gathered before they are sent, so that a few rows leave in one request with their progress record. A single
+//! pillion broker commits such a request with one sync. Other commits take three: records, decision and markers.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use pillion_client::internal::send_last;
 use pillion_client::{
-    Client, DeliveryHandle, Header, ProducerRecord, Transaction, TransactionOutcome, TransactionalProducer, Watch,
+    Client, DeliveryHandle, Header, ProduceError, ProducerRecord, Transaction, TransactionOutcome,
+    TransactionalProducer, Watch,
 };
 use pillion_trace_context::causes;
 
@@ -175,13 +176,14 @@ impl Transactions {
         if self.gathered.is_empty() {
             return Ok(());
         }
+        let records = self.take_gathered();
+        self.open().await?.send_all(records).await.map_err(of_gathered)
+    }
+
+    fn take_gathered(&mut self) -> Vec<(ProducerRecord, Option<Watch>)> {
         let next = Vec::with_capacity(self.gathered.len());
-        let records = std::mem::replace(&mut self.gathered, next);
         self.gathered_bytes = 0;
-        self.open().await?.send_all(records).await.map_err(|error| match of_produce(error) {
-            PublishError::RecordRefused(reason) => PublishError::TransactionRefused(reason),
-            error => error,
-        })
+        std::mem::replace(&mut self.gathered, next)
     }
 
     pub(super) async fn commit(
@@ -196,7 +198,8 @@ impl Transactions {
         };
         let record = (value, headers[..].into());
         self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));
-        self.flush().await?;
+        let records = self.take_gathered();
+        send_last(self.open().await?, records).await.map_err(of_gathered)?;
         self.base = base;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());
@@ -246,6 +249,14 @@ impl Drop for Transactions {
                  smaller commits. Raise transaction.timeout.ms if this repeats"
             );
         }
+    }
+}
+
+/// The error for records that were queued together, which does not identify the record at fault.
+fn of_gathered(error: ProduceError) -> PublishError {
+    match of_produce(error) {
+        PublishError::RecordRefused(reason) => PublishError::TransactionRefused(reason),
+        error => error,
     }
 }
 

@@ -41,6 +41,12 @@ impl Accumulator {
         swept
     }
 
+    /// Whether records of a transaction may still be waiting. Each queue is in the order of its transactions.
+    pub(super) fn may_hold_records_of(&self, transaction: u64) -> bool {
+        let mut heads = self.active.iter().filter_map(|slot| self.partitions[*slot].queue.head());
+        self.unrouted > 0 || heads.any(|head| head.transaction <= transaction)
+    }
+
     /// Which transaction's records may go out.
     pub(in crate::producer) fn gate(&mut self) -> &mut Gate {
         &mut self.gate
