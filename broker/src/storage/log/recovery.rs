@@ -11,6 +11,7 @@ mod directory;
 mod load;
 mod loss;
 mod replay;
+mod sync_failed;
 #[cfg(test)]
 mod tests;
 
@@ -173,7 +174,7 @@ impl Log {
     /// behind one the page cache deceives nobody.
     pub(crate) fn mark_sync_failed(&self, durable_end: i64) -> Result<(), LogError> {
         let (disk, path) = (self.files.disk(), self.files.path_of(SYNC_FAILED));
-        let content = durable_end.to_string();
+        let content = sync_failed::encode(durable_end);
         let written = disk.replace_small(&path, content.as_bytes()).or_else(|_| {
             let file = disk.open(&path)?;
             // A longer one may be left of a crash.
@@ -185,7 +186,7 @@ impl Log {
 
     fn sync_failed_at(&self) -> std::io::Result<Option<i64>> {
         let content = self.files.disk().read_small(&self.files.path_of(SYNC_FAILED), 64)?;
-        Ok(content.and_then(|content| std::str::from_utf8(&content).ok()?.trim().parse().ok()))
+        Ok(content.and_then(|content| sync_failed::decode(&content)))
     }
 }
 
