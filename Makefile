@@ -112,7 +112,7 @@ test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under
 	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY))
 
 ##@ Longer tests of the broker
-.PHONY: simulate simulate-replicas replica-faults soak fuzz test-portable test-s3
+.PHONY: simulate simulate-commits simulate-replicas replica-faults soak fuzz test-portable test-s3
 
 simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run; STORIES=n runs so many
 	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
