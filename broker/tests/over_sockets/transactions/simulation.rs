@@ -62,10 +62,11 @@ impl Simulation {
         self.verify();
         for _ in 0..ROUNDS {
             self.run_without_faults();
-            match self.random.random_range(0..10) {
+            match self.random.random_range(0..12) {
                 0..5 => self.stall_syncs(),
                 5..7 => self.fail_one_path(),
                 7..9 => self.fail_one_operation(),
+                9..11 => self.lose_the_last_markers(),
                 _ => self.machine.stop(),
             }
             while self.random.random_ratio(1, 2) {
@@ -159,6 +160,23 @@ impl Simulation {
         } else {
             self.machine.disk.fail_nth_operation(operation);
         }
+        self.steps(PATIENCE);
+        self.steps(PATIENCE);
+        self.machine.crash(self.random.random());
+    }
+
+    /// The power fails right after some commits, and one of the recovery's first writes fails once.
+    fn lose_the_last_markers(&mut self) {
+        let link = Link { machine: &self.machine, timeout: PATIENCE };
+        while !self.producers[0].has_unfinished_transaction() {
+            self.producers[0].step(&link, &mut self.model, &mut self.random).expect("there is no fault yet");
+        }
+        trace!("a power cut, and a failure during the recovery");
+        self.machine.cut_power();
+        self.machine.lose_unsynced();
+        self.machine.start();
+        self.machine.disk.fail_nth_operation(self.machine.disk.operations() + self.random.random_range(1..3));
+        self.model.observe(&self.machine);
         self.steps(PATIENCE);
         self.steps(PATIENCE);
         self.machine.crash(self.random.random());

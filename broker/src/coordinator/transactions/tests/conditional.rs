@@ -165,6 +165,16 @@ fn after_a_restart_the_previous_markers_precede_the_next_transactions_records_an
 }
 
 #[test]
+fn the_records_of_an_unsynced_commit_do_not_count_as_hanging() {
+    let (mut harness, Markers { producer, .. }) = unsynced();
+    assert_eq!(harness.add(producer, EpochBump, &[orders(1)]), Answer::Added);
+    harness.are_markers_prompt = false;
+    harness.restart();
+    let expected = [((producer.id, orders(0)), producer.epoch - 1), ((producer.id, orders(1)), producer.epoch)];
+    assert_eq!(Vec::from_iter(harness.shard.awaiting_markers()), expected);
+}
+
+#[test]
 fn a_conditional_decision_is_stored_whole_and_kafka_reads_it_as_a_prepared_commit() {
     let (mut harness, markers) = unsynced();
     assert!(harness.decide(markers.producer, 1));

@@ -53,6 +53,10 @@ impl Producer {
         Self { id, identity: None, unfinished: None }
     }
 
+    pub(super) fn has_unfinished_transaction(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
     pub(super) fn take_over(&mut self, link: &Link<'_>) -> Option<()> {
         *self = Self::new(self.id);
         let response = link.call(&init_request(self.id), 5).filter(|response| response.error_code == 0)?;
