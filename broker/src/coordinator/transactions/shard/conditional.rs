@@ -37,6 +37,10 @@ impl TransactionShard {
         if !is_open || !is_whole || transaction.is_exhausted() || commit.partitions.len() > PARTITIONS_MAX {
             return false;
         }
+        // A successor waits for the last commit's markers, and would never get its turn if there were always new ones.
+        if !transaction.waiting.is_empty() {
+            return false;
+        }
         transaction.decide(true, Protocol::EpochBump, None, now);
         transaction.condition = Some(Box::new(commit.condition));
         self.write(transactional_id, Then::WriteMarkers, actions);

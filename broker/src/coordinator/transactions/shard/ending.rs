@@ -23,7 +23,7 @@ enum Next {
 }
 
 impl TransactionShard {
-    /// Answers once all markers are durable, with what the producer is to go on with: INVALID_REQUEST for an id that is
+    /// Answers once readers see the outcome, with what the producer is to go on with: INVALID_REQUEST for an id that is
     /// none, INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED, INVALID_TXN_STATE when there is nothing to end so.
     pub(crate) fn end(&mut self, transactional_id: &Arc<str>, end: &End, now: Moment, actions: &mut Vec<Action>) {
         let refuse = |error| Action::Answer(end.waiter, Answer::Refused(error));

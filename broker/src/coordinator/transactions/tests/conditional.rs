@@ -149,6 +149,16 @@ fn the_next_commit_and_a_successor_sync_the_previous_markers_and_wait_for_them()
 }
 
 #[test]
+fn a_producer_that_keeps_committing_is_fenced_by_its_successor() {
+    let (mut harness, markers) = unsynced();
+    let successor = harness.begin_init();
+    assert!(!harness.decide(markers.producer, 1));
+    harness.tell_of(&markers, Vec::new());
+    assert!(producer_of(harness.answer(successor)).epoch > markers.producer.epoch);
+    assert_eq!(harness.end(markers.producer, EpochBump, true), refused(ErrorCode::ProducerFenced));
+}
+
+#[test]
 fn after_a_restart_the_previous_markers_precede_the_next_transactions_records_and_abort() {
     let (mut harness, Markers { producer, .. }) = unsynced();
     assert_eq!(harness.add(producer, EpochBump, &[orders(0)]), Answer::Added);
