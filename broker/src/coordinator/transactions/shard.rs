@@ -210,11 +210,11 @@ impl TransactionShard {
 
     /// Asks for the markers of a transaction whose decision is durable, or first for a check of its condition.
     ///
-    /// An earlier commit's markers come first, and this is called again once they are durable. A conditional commit also
-    /// waits for their sync, because a record names only one unsynced commit.
+    /// An earlier commit's markers come first, and this is called again once they are durable. The check does not wait for
+    /// them, because retention could meanwhile delete the evidence that a batch was lost.
     fn write_markers(&mut self, transactional_id: &Arc<str>, actions: &mut Vec<Action>) {
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
-        if transaction.may_lack_markers() || transaction.condition.is_some() && transaction.unsynced.is_some() {
+        if transaction.may_lack_markers() && transaction.condition.is_none() {
             return;
         }
         self.last_attempt += 1;

@@ -37,7 +37,13 @@ impl RunningCheck {
         let ConditionCheck { producer, condition, .. } = &self.check;
         match partition.has_lost(batch.last_offset, condition.leader_epoch) {
             None => self.report_closed(partition),
-            Some(true) => self.report(Evidence::Lost),
+            Some(true) => {
+                tracing::info!(
+                    transactional_id = %self.check.transactional_id, topic = %partition.topic(), partition = partition.index(),
+                    offset = batch.last_offset, "a batch of the last transaction before the crash is missing"
+                );
+                self.report(Evidence::Lost);
+            }
             // An abort marker cannot have raised the epoch, because a durable abort would have replaced the condition.
             Some(false) if partition.producer_epoch(producer.id) >= Some(producer.epoch) => {
                 self.report(Evidence::Committed);

@@ -62,6 +62,8 @@ impl TransactionShard {
             return;
         }
         match evidence {
+            // A record names only one unsynced commit, so the check is repeated once the earlier one's markers are durable.
+            Evidence::Durable | Evidence::Committed if transaction.unsynced.is_some() => transaction.attempt = None,
             Evidence::Durable | Evidence::Committed => {
                 transaction.condition = None;
                 let markers = markers_of(transactional_id, transaction, check.attempt);

@@ -136,7 +136,9 @@ fn an_idle_producers_markers_are_synced_after_a_delay_and_leave_a_plain_record()
 fn the_next_commit_and_a_successor_sync_the_previous_markers_and_wait_for_them() {
     let (mut harness, markers) = unsynced();
     assert!(harness.decide(markers.producer, 1));
-    assert_eq!(std::mem::take(&mut harness.effects), [Effect::Sync(vec![orders(0)])]);
+    assert_eq!(harness.effects.pop_front(), Some(Effect::Sync(vec![orders(0)])));
+    harness.report(Evidence::Durable);
+    assert!(harness.effects.is_empty());
     harness.tell_of(&markers, Vec::new());
     harness.report(Evidence::Durable);
 
@@ -172,6 +174,21 @@ fn after_a_restart_the_previous_markers_precede_the_next_transactions_records_an
     harness.write_markers();
     harness.write_markers();
     assert_eq!(harness.state(), CompleteAbort);
+}
+
+#[test]
+fn a_lost_batch_is_recorded_while_the_previous_markers_cannot_be_written() {
+    let (mut harness, Markers { producer, .. }) = unsynced();
+    assert!(harness.decide(producer, 1));
+    harness.are_markers_prompt = false;
+    harness.restart();
+    harness.report_markers(vec![orders(0)]);
+    harness.report(Evidence::Lost);
+    assert!(harness.markers.is_empty());
+    harness.are_markers_prompt = true;
+    harness.restart();
+    assert_eq!(harness.state(), CompleteAbort);
+    assert_eq!(Vec::from_iter(harness.all_markers.iter().map(|markers| markers.commit)), [true, true, false]);
 }
 
 #[test]
