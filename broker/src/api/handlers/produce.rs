@@ -265,9 +265,7 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, mut whole: Option<Wh
                     span,
                 } => {
                     spans.extend(span);
-                    if let Some((whole, topic)) = whole.as_mut().zip(topic.as_deref()) {
-                        whole.appended(topic, index, next_offset - 1);
-                    }
+                    whole = whole.and_then(|whole| whole.with_batch(topic.as_deref()?, &partition, next_offset - 1));
                     let log_start_offset = partition.offsets().log_start_offset;
                     let awaited = addition.clone().into_iter().chain([(partition, next_offset)]);
                     let (place, copies) =

@@ -127,3 +127,20 @@ fn one_marker_proves_a_commit_although_another_partition_is_given_up() {
     let mut client = machine.start();
     eventually("the missing marker", || read_committed(&mut client, "b", 0) == ["first", "event"]);
 }
+
+#[test]
+fn a_commit_succeeds_after_the_catalogue_has_gone_back_to_an_earlier_leader_epoch() {
+    const CATALOGUE: &str = "/data/__pillion_catalogue-0/00000000000000000000.log";
+    let (mut machine, ..) = begin(&NO_JOURNAL);
+    let catalogue = machine.read(CATALOGUE).expect("exists");
+    for _ in 0..3 {
+        machine.lose_unsynced();
+        assert_eq!(produce(&mut machine.start(), "a", 0, batch_now("later", None)).error_code, 0);
+    }
+    machine.lose_unsynced();
+    machine.disk.replace_small(Path::new(CATALOGUE), &catalogue).expect("writes");
+    let mut client = machine.start();
+    let producer = init(&mut client, ID, 5);
+    commit(&mut client, producer, &["a", "b"]);
+    assert_eq!(read_committed(&mut client, "b", 0), ["first", "event"]);
+}

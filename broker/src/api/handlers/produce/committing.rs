@@ -11,6 +11,7 @@ use super::transactional::Addition;
 use crate::coordinator::transactions::condition::{BatchPosition, Condition};
 use crate::coordinator::transactions::event::ConditionalCommit;
 use crate::metadata::catalogue::Topic;
+use crate::partition::Partition;
 use crate::state::BrokerState;
 
 /// Collects the positions of the request's batches.
@@ -35,9 +36,16 @@ impl WholeTransaction {
         })
     }
 
-    pub(super) fn appended(&mut self, topic: &Topic, partition: i32, last_offset: i64) {
+    /// Adds a batch. Returns `None` if the log has a later epoch than the broker, as after the loss of catalogue records,
+    /// because the epoch would then not identify the batch.
+    pub(super) fn with_batch(mut self, topic: &Topic, partition: &Partition, last_offset: i64) -> Option<Self> {
+        if partition.latest_epoch() > self.commit.condition.leader_epoch {
+            return None;
+        }
+        let partition = partition.index();
         self.commit.partitions.push((Arc::clone(&topic.name), partition));
         self.commit.condition.batches.push(BatchPosition { topic_id: topic.id, partition, last_offset });
+        Some(self)
     }
 
     /// Asks the coordinator for a conditional commit, unless a batch was refused. Returns whether it has decided one.
