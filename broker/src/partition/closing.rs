@@ -20,6 +20,12 @@ impl Partition {
         state.closed.is_none().then(|| state.log.is_unsaved())
     }
 
+    /// Whether the partition went offline with appends that were not durable.
+    pub(crate) fn may_have_lost_appends(&self) -> bool {
+        let state = self.state.lock();
+        state.closed.is_some() && state.log.next_offset() > state.sync.durable().offset
+    }
+
     /// Notes down that the sync of the disk as a whole failed: the next start cuts the log where it is surely durable.
     pub(crate) fn note_sync_failure(&self) {
         self.state.lock().note_sync_failure();

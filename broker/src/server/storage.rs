@@ -244,7 +244,7 @@ impl Storage {
                 return Err(DataDirectoryError::Io { path: root.to_owned(), source }.into());
             }
         }
-        state.close_conditional_commits(clean);
+        state.close_conditional_commits();
         // Also without a journal: a crash during an earlier removal may have left format 2.
         if !state.partitions.journal.as_deref().is_some_and(Journal::is_needed) {
             let removed = journal::remove(state.partitions.disk(), state.data_directory());

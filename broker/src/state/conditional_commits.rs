@@ -70,16 +70,19 @@ impl BrokerState {
         true
     }
 
-    /// Lowers the directory's format again, if that is safe. Call it once the sync threads have ended. Blocks.
-    pub(crate) fn close_conditional_commits(&self, are_all_logs_synced: bool) {
-        const ADVICE: &str =
-            "Start this release again and stop it, before you use an earlier release or Kafka on the data directory";
+    /// Lowers the directory's format again, if that is safe. Call it once the logs are closed. Blocks.
+    pub(crate) fn close_conditional_commits(&self) {
+        const ADVICE: &str = "Before you use an earlier release or Kafka on the data directory, repair any offline \
+                              partition or full disk, then start this release again and stop it";
         *self.conditional_commits.is_closed.lock() = true;
-        if self.conditional_commits.needs_recovery.load(Ordering::Acquire) {
-            tracing::warn!("the recovery of transactions after a crash is not complete. {ADVICE}");
-        } else if are_all_logs_synced
-            && let Err(error) = mark_conditional(self.partitions.disk(), self.data_directory(), false)
+        let topics = self.topics.snapshot().sorted();
+        let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let may_have_lost_appends = partitions.any(|partition| partition.may_have_lost_appends());
+        if self.conditional_commits.needs_recovery.load(Ordering::Acquire)
+            || self.are_conditional_commits_enabled() && may_have_lost_appends
         {
+            tracing::warn!("some transactions may need recovery at the next start. {ADVICE}");
+        } else if let Err(error) = mark_conditional(self.partitions.disk(), self.data_directory(), false) {
             tracing::warn!(%error, "cannot restore the data directory's format. {ADVICE}");
         }
     }

@@ -27,8 +27,8 @@ impl DataDirectory {
         // A member's format would let earlier releases in before the commits are resolved.
         if directory.had_conditional_commits {
             return Err(directory.refusal(
-                "it belongs to a single node that was not stopped cleanly. Start it once without --cluster, stop it \
-                 with SIGTERM or Ctrl-C, and then start it with --cluster again",
+                "it belongs to a single node that was not stopped cleanly. Start it once without --cluster, and repair any \
+                 offline partition or full disk. Then stop it with SIGTERM or Ctrl-C, and start it with --cluster again",
             ));
         }
         if directory.directory_id.is_nil() {

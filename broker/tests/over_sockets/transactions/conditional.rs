@@ -144,3 +144,21 @@ fn a_commit_succeeds_after_the_catalogue_has_gone_back_to_an_earlier_leader_epoc
     commit(&mut client, producer, &["a", "b"]);
     assert_eq!(read_committed(&mut client, "b", 0), ["first", "event"]);
 }
+
+#[test]
+fn a_stop_keeps_the_format_after_a_failed_sync_but_not_for_an_unrelated_offline_partition() {
+    let (mut machine, mut client, producer) = begin(&NO_JOURNAL);
+    machine.disk.fail_syncs_of("/data/a-0", true);
+    assert_ne!(first_error(&client.call(&whole(producer, &["a"]), 12)), 0);
+    machine.stop();
+    assert_eq!(machine.format(), "4");
+
+    machine.disk.fail_syncs_of("/data/a-0", false);
+    machine.disk.fail_reads_of("/data/b-0", true);
+    let mut client = machine.start();
+    let producer = init(&mut client, ID, 5);
+    commit(&mut client, producer, &["a"]);
+    assert_ne!(produce(&mut client, "b", 0, batch_now("refused", None)).error_code, 0);
+    machine.stop();
+    assert_eq!(machine.format(), "1");
+}
