@@ -58,6 +58,13 @@ pub(super) fn of_transaction(error: TransactionError) -> PublishError {
     {
         return of_abort(&source.clone(), error);
     }
+    // The broker has refused an abort, because the request whose response was lost had decided the commit.
+    if let TransactionError::OutcomeUnknown { source: Some(source), .. } = &error
+        && source.error_code() == Some(ErrorCode::InvalidTxnState)
+    {
+        let reason = "a commit was not acknowledged, so the connector resumes from its stored progress";
+        return PublishError::Unavailable(reason.into());
+    }
     if error.error_code() == Some(ErrorCode::TopicAuthorizationFailed) {
         return PublishError::Refused(error.into());
     }
