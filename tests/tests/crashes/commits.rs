@@ -11,8 +11,7 @@ use crate::scene::{Scene, connector};
 async fn killed_before_end_txn_its_transaction_is_published_by_the_next() -> Result<()> {
     let mut scene = Scene::set().await?;
     for _ in 0..2 {
-        let trap = scene.broker.proxy.trap(END_TXN, 3, Fault::Hold);
-        scene.until_sprung(&trap).await?;
+        scene.hold_open_transaction().await?;
         scene.kill_connector().await?;
         scene.restart_connector()?;
         scene.events_arrive(50).await?;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::proxy::Trap;
+use pillion_tests::proxy::{END_TXN, Fault, PRODUCE, Trap};
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::Writers;
 
@@ -50,6 +50,16 @@ impl Scene {
         let mut scene = Self { postgres, broker, connector, writers, reader, settings: Vec::new() };
         scene.events_arrive(50).await?;
         Ok(scene)
+    }
+
+    /// Holds the EndTxn of a transaction that is still open. A first attempt to produce may commit, so this forces a retry.
+    pub(crate) async fn hold_open_transaction(&mut self) -> Result<Trap> {
+        let first_attempt = self.broker.proxy.trap(PRODUCE, 3, Fault::Hold);
+        self.until_sprung(&first_attempt).await?;
+        let trap = self.broker.proxy.trap(END_TXN, 1, Fault::Hold);
+        self.broker.proxy.cut();
+        self.until_sprung(&trap).await?;
+        Ok(trap)
     }
 
     /// A database that has its table and perhaps rows; writers are at work before the connector starts, whose settings

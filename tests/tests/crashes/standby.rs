@@ -1,7 +1,7 @@
 //! Two connectors on one slot.
 
 use anyhow::{Context, Result};
-use pillion_tests::proxy::{END_TXN, Fault, Proxy};
+use pillion_tests::proxy::Proxy;
 use pillion_tests::waiting::wait_for;
 
 use crate::scene::{Scene, connector, wait_for_slot};
@@ -22,8 +22,7 @@ async fn a_standby_takes_over_from_a_killed_connector() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connector_that_lost_its_slot_with_a_transaction_open_is_fenced_by_the_standby() -> Result<()> {
     let mut scene = Scene::set().await?;
-    let trap = scene.broker.proxy.trap(END_TXN, 3, Fault::Hold);
-    scene.until_sprung(&trap).await?;
+    let trap = scene.hold_open_transaction().await?;
     // The standby's way to the broker is its own. The first one's walsender ends as at a network's partition.
     let address = scene.bootstrap();
     let standby = connector(&scene.postgres.url(), &scene.broker.address(), &[])?;
