@@ -56,7 +56,7 @@ pub(super) struct Transaction {
     /// The condition of a `PrepareCommit`, until it is known to hold or to have failed.
     pub(super) condition: Option<Box<Condition>>,
     /// Whether the transaction was read from the log with a condition, and has not ended since.
-    has_loaded_condition: bool,
+    pub(super) has_loaded_condition: bool,
     /// An earlier commit whose markers may not be durable.
     pub(super) unsynced: Option<Box<UnsyncedCommit>>,
     started_ms: i64,

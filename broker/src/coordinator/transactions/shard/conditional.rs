@@ -67,7 +67,10 @@ impl TransactionShard {
             Evidence::Durable | Evidence::Committed => {
                 transaction.condition = None;
                 let markers = markers_of(transactional_id, transaction, check.attempt);
-                actions.push(Action::Effect(Effect::AppendMarkers(markers)));
+                // After a start, the directory may not have the format that protects unsynced markers from earlier releases.
+                let effect =
+                    if transaction.has_loaded_condition { Effect::WriteMarkers } else { Effect::AppendMarkers };
+                actions.push(Action::Effect(effect(markers)));
             }
             Evidence::Unknown => {
                 transaction.attempt = None;

@@ -122,6 +122,17 @@ fn a_lost_batch_is_aborted_durably_and_never_reported_as_committed() {
 }
 
 #[test]
+fn a_commit_that_a_start_finds_ends_only_once_its_markers_are_durable() {
+    let (mut harness, _) = decided();
+    harness.are_markers_prompt = false;
+    harness.restart();
+    harness.report(Evidence::Durable);
+    assert_eq!(harness.shard.recovery(), Recovery::Running);
+    harness.write_markers();
+    assert_eq!((harness.state(), harness.value().unsynced), (CompleteCommit, None));
+}
+
+#[test]
 fn an_idle_producers_markers_are_synced_after_a_delay_and_leave_a_plain_record() {
     let (mut harness, markers) = unsynced();
     assert!(harness.effects.is_empty());
