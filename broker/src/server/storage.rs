@@ -133,13 +133,9 @@ impl Storage {
         }
         let identity = (directory.cluster_id().to_owned(), directory.directory_id());
         let mut state = BrokerState::new(config, settings, identity, catalogue, shared);
-        state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
-        state.quotas.load(&state.catalogue).map_err(failed)?;
-        Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
+        load_stored_rules(&state).map_err(failed)?;
         state.topics.add(opened);
-        if directory.had_conditional_commits() {
-            state.expect_commit_recovery();
-        }
+        state.set_needs_commit_recovery(directory.had_conditional_commits());
         if !clean {
             write_first_checkpoints(&state)?;
         }
@@ -257,6 +253,13 @@ impl Storage {
         }
         Ok(())
     }
+}
+
+/// Loads the groups' settings, the quotas and the ACLs from the catalogue.
+fn load_stored_rules(state: &BrokerState) -> Result<(), CatalogueError> {
+    state.group_configs.load(&state.catalogue, &state.config)?;
+    state.quotas.load(&state.catalogue)?;
+    Authorizer::load(state.authorizer.as_deref(), &state.catalogue)
 }
 
 /// Closes logs on up to `threads` threads, the caller's among them.

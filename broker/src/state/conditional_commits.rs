@@ -51,9 +51,9 @@ impl BrokerState {
         }
     }
 
-    /// Records that the last run may have left conditional commits unresolved.
-    pub(crate) fn expect_commit_recovery(&self) {
-        self.conditional_commits.needs_recovery.store(true, Ordering::Release);
+    /// Records whether the last run may have left conditional commits unresolved.
+    pub(crate) fn set_needs_commit_recovery(&self, needs_recovery: bool) {
+        self.conditional_commits.needs_recovery.store(needs_recovery, Ordering::Release);
     }
 
     /// Waits until the last run's conditional commits are resolved. Returns false if that is blocked, or after `timeout`.
