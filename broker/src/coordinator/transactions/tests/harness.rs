@@ -100,7 +100,7 @@ impl Harness {
         std::mem::take(&mut self.answers)
     }
 
-    pub(super) fn settle(&mut self, actions: Vec<Action>) {
+    fn record(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Answer(waiter, answer) => {
@@ -114,8 +114,13 @@ impl Harness {
                 Action::Effect(effect) => self.effects.push_back(effect),
             }
         }
+    }
+
+    pub(super) fn settle(&mut self, actions: Vec<Action>) {
+        self.record(actions);
         while self.is_log_prompt && !self.in_flight.is_empty() {
-            self.flush_one();
+            let actions = self.persist_oldest();
+            self.record(actions);
         }
         while self.are_markers_prompt && !self.markers.is_empty() {
             self.write_markers();
@@ -124,11 +129,18 @@ impl Harness {
 
     /// The oldest append becomes durable.
     pub(super) fn flush_one(&mut self) {
-        let Some(persist) = self.in_flight.pop_front() else { return };
+        if !self.in_flight.is_empty() {
+            let actions = self.persist_oldest();
+            self.settle(actions);
+        }
+    }
+
+    fn persist_oldest(&mut self) -> Vec<Action> {
+        let persist = self.in_flight.pop_front().expect("a record is in flight");
         self.log.push(persist.record.clone());
         let mut actions = Vec::new();
         self.shard.persisted(persist, &mut actions);
-        self.settle(actions);
+        actions
     }
 
     /// Everything written becomes durable.
