@@ -29,11 +29,11 @@ impl ExtendedProduceRequest {
         let ProduceRequest { transactional_id, acks, timeout_ms, topic_data } = request;
         Self { transactional_id, acks, timeout_ms, topic_data, commits }
     }
-}
 
-impl From<ExtendedProduceRequest> for ProduceRequest {
-    fn from(request: ExtendedProduceRequest) -> Self {
-        let ExtendedProduceRequest { transactional_id, acks, timeout_ms, topic_data, .. } = request;
-        Self { transactional_id, acks, timeout_ms, topic_data }
+    /// Returns the standard request.
+    #[must_use]
+    pub fn into_standard(self) -> ProduceRequest {
+        let Self { transactional_id, acks, timeout_ms, topic_data, .. } = self;
+        ProduceRequest { transactional_id, acks, timeout_ms, topic_data }
     }
 }

@@ -79,13 +79,13 @@ pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
 pub(crate) fn handle_extended(call: Call, request: ExtendedProduceRequest) -> Flow {
     let commits = request.commits && call.broker.supports_conditional_commits();
     if !commits || call.broker.are_conditional_commits_enabled() {
-        return begin(call, request.into(), commits);
+        return begin(call, request.into_standard(), commits);
     }
     waiting(async move {
         let broker = Arc::clone(&call.broker);
         off_the_loop(move || broker.enable_conditional_commits()).await;
         let commits = call.broker.are_conditional_commits_enabled();
-        if let Flow::Wait(rest) = begin(call, request.into(), commits) {
+        if let Flow::Wait(rest) = begin(call, request.into_standard(), commits) {
             rest.await;
         }
     })
