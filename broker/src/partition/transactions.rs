@@ -3,6 +3,7 @@
 //! Invariant: a batch that opens a transaction here is one of whose transaction the coordinator knows that it has this
 //! partition in it, so that a marker will come. If a crash loses that knowledge, the start aborts the transaction.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use super::waiters::Ready;
 use super::{AppendError, Partition, State};
 use crate::clock::now_ms;
 use crate::storage::log::{Appended, ProducerSnapshotEntry};
+use crate::storage::losses::{self, Subject};
 
 /// What stood in a partition when its transaction coordinator was asked about a producer: the answer is good as long as
 /// no marker has been written since.
@@ -47,10 +49,30 @@ impl Partition {
     /// cannot be read.
     ///
     /// Another record may have taken its offset since, but only in a later epoch, because every unclean start begins one.
-    /// A record that retention or compaction has removed was not lost.
+    /// A record that compaction has removed was not lost. Before the log's start, the answer is always false, because
+    /// the epochs are deleted with the records: see [`Partition::has_trace_of`].
     pub(crate) fn has_lost(&self, offset: i64, leader_epoch: i32) -> Option<bool> {
         let state = self.readable().ok()?;
         Some(offset >= state.log.next_offset() || state.log.epoch_at(offset) > leader_epoch)
+    }
+
+    /// Whether a producer's transactional batch without a marker has left a trace: its offset is still in the log, or its
+    /// transaction is open.
+    pub(crate) fn has_trace_of(&self, offset: i64, producer_id: i64, producer_epoch: i16) -> bool {
+        let log = &self.state.lock().log;
+        offset >= log.log_start_offset() || log.producers().has_open_transaction(producer_id, producer_epoch)
+    }
+
+    /// Durably reports that this partition may lack a committed transaction's records, which ended at `offset`. Blocks.
+    pub(crate) fn report_unverified_commit(&self, transactional_id: &str, offset: i64) -> io::Result<()> {
+        let detail = format!(
+            "A crash may have lost the records of transaction {transactional_id:?} that ended at offset {offset} of \
+             partition {}. The transaction counts as committed, because that offset was deleted before it could be checked.",
+            self.index
+        );
+        let directory = self.state.lock().log.directory().to_owned();
+        let root = directory.parent().unwrap_or(&directory);
+        losses::record(self.shared.disk(), root, Subject::discarded(Some(&self.topic)), &detail)
     }
 
     /// As [`Partition::append`], for a transactional batch. `guard` is from before the coordinator was asked; `None`

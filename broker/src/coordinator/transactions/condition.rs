@@ -35,7 +35,7 @@ pub(crate) struct BatchPosition {
 /// The state of one batch, or of all batches of a condition. The greatest value among the batches decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Evidence {
-    /// The batch is durable, or its topic was deleted.
+    /// The batch is durable, or its topic or its offset was deleted.
     Durable,
     /// Its partition is offline, so the transaction stays undecided.
     Unknown,

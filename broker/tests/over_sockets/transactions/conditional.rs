@@ -4,11 +4,13 @@ use std::path::Path;
 
 use pillion_broker::Disk;
 use pillion_broker::internal::backup::CutError;
+use pillion_broker::internal::losses::{self, Loss};
 use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
 use pillion_wire::messages::ApiVersionsRequest;
 
 use super::machine::{Machine, batch_now, first_error, produce_all, transactional};
 use super::producer::{ID, Identity, end, find_coordinator, init, read_committed};
+use super::regressions::delete_records;
 use crate::backups::block_on;
 use crate::support::{Client, create_topic, delete_topic, eventually, list_offset, produce};
 
@@ -111,6 +113,45 @@ fn earlier_releases_and_backups_are_refused_until_a_lost_batch_is_resolved() {
     let mut client = machine.start();
     init(&mut client, ID, 5);
     assert_eq!(read_committed(&mut client, "a", 0), ["first"]);
+}
+
+/// Deletes the offset of the last batch in topic `b` while the coordinator is offline. Returns the losses after its recovery.
+fn recover_after_deletion(machine: &mut Machine) -> Vec<Loss> {
+    machine.lose_unsynced();
+    machine.disk.fail_reads_of("/data/__transaction_state-0", true);
+    let mut client = machine.start();
+    assert_eq!(produce(&mut client, "b", 0, batch_now("later", None)).error_code, 0);
+    delete_records(&mut client, "b", 2);
+    machine.stop();
+
+    machine.disk.fail_reads_of("/data/__transaction_state-0", false);
+    let mut client = machine.start();
+    init(&mut client, ID, 5);
+    assert_eq!(read_committed(&mut client, "a", 0), ["first", "event"]);
+    losses::list(&machine.broker().observer())
+}
+
+#[test]
+fn a_lost_batch_whose_offset_was_reused_and_deleted_is_reported() {
+    let (mut machine, mut client, producer) = begin(&NO_JOURNAL);
+    let held = machine.disk.hold_syncs_of("/data/b-0");
+    client.send(&whole(producer, &["a", "b"]), 12);
+    await_decision(&machine);
+    eventually("the other batch's sync", || list_offset(&mut machine.client(), "a", 0, -1).offset == 2);
+    machine.cut_power();
+    drop(held);
+
+    let losses = recover_after_deletion(&mut machine);
+    let [loss] = &losses[..] else { panic!("expected one loss: {losses:?}") };
+    assert_eq!(loss.topic.as_deref(), Some("b"));
+    assert!(loss.detail.contains("offset 1 of partition 0"), "{loss:?}");
+}
+
+#[test]
+fn a_durable_batch_that_was_deleted_before_its_recovery_is_no_loss() {
+    let (mut machine, mut client, producer) = begin(&NO_JOURNAL);
+    commit(&mut client, producer, &["a", "b"]);
+    assert_eq!(recover_after_deletion(&mut machine), []);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use crate::support::{
     Client, Fetched, TestBroker, config, create_topic, delete_topic, eventually, fetch, list_offset, produce,
 };
 
-fn delete_records(client: &mut Client, topic: &str, offset: i64) {
+pub(super) fn delete_records(client: &mut Client, topic: &str, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
     let answer = client.call(&DeleteRecordsRequest { topics, timeout_ms: 1_000 }, 2);

@@ -1,5 +1,6 @@
 //! Checks the condition of a conditional commit against the partitions.
 
+use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -18,11 +19,19 @@ struct RunningCheck {
     check: ConditionCheck,
     /// The evidence of the batches that have reported so far.
     evidence: Mutex<Vec<Evidence>>,
+    /// The partitions and last offsets of the batches that can no longer be checked.
+    unverified: Mutex<Vec<(Arc<Partition>, i64)>>,
 }
 
 /// Reports the state of the batches to `shard`, if it is still the same `incarnation`.
 pub(super) fn check(topics: &Topics, shard: &Arc<HostedShard>, incarnation: Incarnation, check: ConditionCheck) {
-    let running = Arc::new(RunningCheck { shard: Arc::clone(shard), incarnation, check, evidence: Mutex::default() });
+    let running = Arc::new(RunningCheck {
+        shard: Arc::clone(shard),
+        incarnation,
+        check,
+        evidence: Mutex::default(),
+        unverified: Mutex::default(),
+    });
     let topics = topics.snapshot();
     for batch in &running.check.condition.batches {
         match topics.by_id(&batch.topic_id).and_then(|topic| topic.partition(batch.partition)) {
@@ -48,6 +57,13 @@ impl RunningCheck {
             Some(false) if partition.producer_epoch(producer.id) >= Some(producer.epoch) => {
                 self.report(Evidence::Committed);
             }
+            // The check has the markers' epoch, which is one above that of the batches.
+            Some(false)
+                if !partition.has_trace_of(batch.last_offset, producer.id, producer.epoch.saturating_sub(1)) =>
+            {
+                self.unverified.lock().push((Arc::clone(partition), batch.last_offset));
+                self.report(Evidence::Durable);
+            }
             Some(false) => {
                 let running = Arc::clone(self);
                 let awaited = Arc::clone(partition);
@@ -71,14 +87,32 @@ impl RunningCheck {
         self.report(Evidence::Unknown);
     }
 
+    /// Records a loss for each batch whose offset was deleted while the coordinator was offline. Either a crash lost the
+    /// batch, or it was committed and its producer has expired. An abort could therefore revoke an acknowledged commit.
+    fn record_possible_losses(&self) -> io::Result<()> {
+        for (partition, offset) in self.unverified.lock().iter() {
+            partition.report_unverified_commit(&self.check.transactional_id, *offset)?;
+        }
+        Ok(())
+    }
+
     fn report(&self, evidence: Evidence) {
         let mut reported = self.evidence.lock();
         reported.push(evidence);
         if reported.len() < self.check.condition.batches.len() {
             return;
         }
-        let decisive = reported.iter().copied().fold(evidence, Evidence::max);
+        let mut decisive = reported.iter().copied().fold(evidence, Evidence::max);
         drop(reported);
+        if decisive == Evidence::Durable
+            && let Err(error) = self.record_possible_losses()
+        {
+            tracing::warn!(
+                transactional_id = %self.check.transactional_id, %error,
+                "cannot record a possible loss, so the transaction stays undecided for now"
+            );
+            decisive = Evidence::Unknown;
+        }
         self.shard.tell_incarnation(self.incarnation, |core, now, actions| {
             core.condition_checked(&self.check, decisive, now, actions);
         });
