@@ -219,6 +219,7 @@ kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, 
 	$(call with,kafka) tests/clients/dump-log.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 	$(call with,kafka) tests/clients/there-and-back.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 	python3 tests/migration/adopt.py $(or $(PILLION),$(BUILD)/debug/pillion)
+	python3 tests/migration/conditional_commits.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
