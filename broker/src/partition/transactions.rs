@@ -49,7 +49,7 @@ impl Partition {
     /// cannot be read.
     ///
     /// Another record may have taken its offset since, but only in a later epoch, because every unclean start begins one.
-    /// A record that compaction has removed was not lost. Before the log's start, the answer is always false, because
+    /// A record that compaction has removed was not lost. Before the log's start, the result is always false, because
     /// the epochs are deleted with the records: see [`Partition::has_trace_of`].
     pub(crate) fn has_lost(&self, offset: i64, leader_epoch: i32) -> Option<bool> {
         let state = self.readable().ok()?;

@@ -44,7 +44,7 @@ codes! {
     DAMAGE_HEALED = "damage-healed", Warning, "damaged batches were copied again from another member",
         "Another member replaced damaged batches since this process started.", "Check the disk. Nothing was lost.";
     RECORDS_DISCARDED = "records-discarded", Critical, "acknowledged records may be lost",
-        "The broker discarded records that it may have acknowledged.",
+        "The broker discarded records that it may have acknowledged, or could not check a commit after a crash.",
         "Run `pillion outbox audit --repair`, and check other producers' records.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
         "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",

@@ -87,8 +87,9 @@ impl RunningCheck {
         self.report(Evidence::Unknown);
     }
 
-    /// Records a loss for each batch whose offset was deleted while the coordinator was offline. Either a crash lost the
-    /// batch, or it was committed and its producer has expired. An abort could therefore revoke an acknowledged commit.
+    /// Records a loss for each batch whose offset was deleted while an offline partition delayed the recovery. Either a
+    /// crash lost the batch, or it was committed and its producer has expired. An abort could therefore revoke an
+    /// acknowledged commit. This blocks the calling thread, but only in such a recovery.
     fn record_possible_losses(&self) -> io::Result<()> {
         for (partition, offset) in self.unverified.lock().iter() {
             partition.report_unverified_commit(&self.check.transactional_id, *offset)?;
