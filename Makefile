@@ -60,12 +60,13 @@ lint: lint-text ## Run all linters and check the dependencies' licences; install
 format: ## Format the code
 	$(CARGO) fmt --all
 
-generated: ## Regenerate the committed files: docs/configuration.md and the dependency list
+generated: ## Regenerate the committed files: the manual's settings, flags, metrics and problem codes, and the dependency list
 	$(CARGO) tree --package pillion --edges normal --prefix none --no-dedupe --target x86_64-unknown-linux-gnu \
 		--format '{p} {l}' --locked | grep -v '(/' | sed 's/ v/ /; s/ (proc-macro)//' | LC_ALL=C sort -u \
 		> pillion/src/cli/version/dependencies.txt
 	$(CARGO) run --package pillion -- config keys --markdown > $(BUILD)/configuration.md
 	mv $(BUILD)/configuration.md docs/configuration.md
+	REGENERATE=1 $(CARGO) test --package pillion --bin pillion cli::reference::
 
 api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
 	@CARGO="$(CARGO)" .ci/test api

@@ -9,13 +9,37 @@ use pillion_broker::HistogramSnapshot;
 
 /// What kind of metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// Only grows while the process runs; its name ends in `_total`.
     Counter,
     /// Goes up and down.
     Gauge,
     /// Durations by how long they were.
     Histogram,
+}
+
+impl Kind {
+    /// The name in a `TYPE` line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Counter => "counter",
+            Self::Gauge => "gauge",
+            Self::Histogram => "histogram",
+        }
+    }
+}
+
+/// The declaration of a metric.
+#[derive(Debug, Clone, Copy)]
+pub struct Metric {
+    /// The name, which is stable once it is released.
+    pub name: &'static str,
+    /// The type.
+    pub kind: Kind,
+    /// The names of each series' labels, in the order in which they are written.
+    pub labels: &'static [&'static str],
+    /// The description in the `HELP` line and in the manual.
+    pub help: &'static str,
 }
 
 /// The text so far.
@@ -27,7 +51,7 @@ pub(crate) struct Exposition {
 /// One metric, whose series are written one after another.
 pub(crate) struct Family<'a> {
     text: &'a mut String,
-    name: &'static str,
+    metric: Metric,
 }
 
 /// Names and values of labels.
@@ -38,25 +62,16 @@ impl Exposition {
     pub(crate) const CONTENT_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
     /// Begins a metric. A metric without series leaves only what is said of it here, which is legal.
-    pub(crate) fn family(&mut self, kind: Kind, name: &'static str, help: &str) -> Family<'_> {
-        let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Histogram => "histogram",
-        };
+    pub(crate) fn family(&mut self, metric: Metric) -> Family<'_> {
+        let Metric { name, kind, help, .. } = metric;
         // Writing to a String does not fail.
-        let _ = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        Family { text: &mut self.text, name }
+        let _ = write!(self.text, "# HELP {name} {help}\n# TYPE {name} {}\n", kind.name());
+        Family { text: &mut self.text, metric }
     }
 
-    /// A counter of one series.
-    pub(crate) fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(Kind::Counter, name, help).series(&[], value);
-    }
-
-    /// A gauge of one series.
-    pub(crate) fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
-        self.family(Kind::Gauge, name, help).series(&[], value);
+    /// Writes a counter or a gauge that has no labels.
+    pub(crate) fn single(&mut self, metric: Metric, value: impl Display) {
+        self.family(metric).series(&[], value);
     }
 
     /// The text.
@@ -84,7 +99,9 @@ impl Family<'_> {
     }
 
     fn line(&mut self, suffix: &str, labels: Labels<'_>, bound: Option<&str>, value: impl Display) {
-        self.text.push_str(self.name);
+        let names = labels.iter().map(|(name, _)| name);
+        debug_assert!(names.eq(self.metric.labels), "{} declares other labels", self.metric.name);
+        self.text.push_str(self.metric.name);
         self.text.push_str(suffix);
         let labels = labels.iter().copied().chain(bound.map(|bound| ("le", bound)));
         let mut before = '{';

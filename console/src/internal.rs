@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::api::timeline::{Consumer, Event, Lookup, Timeline};
 pub use crate::config::console_settings;
+pub use crate::exposition::{Kind as MetricKind, Metric};
 pub use crate::health::service::{Idle, StartCondition};
+pub use crate::metrics::declared::{METRIC_SECTIONS, MetricSection};
 pub use crate::server::log_start_warnings;
 pub use crate::traces::advice::TraceAdvice;
 pub use crate::watched::{set_start_conditions, show_backups, show_empty_directory, show_idle, subscription_started};

@@ -249,4 +249,6 @@ pub(crate) fn failure_message(error: &anyhow::Error) -> String {
 #[cfg(test)]
 mod printed_commands;
 #[cfg(test)]
+mod reference;
+#[cfg(test)]
 mod tests;

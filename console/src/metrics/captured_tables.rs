@@ -2,8 +2,8 @@
 
 use pillion_cdc::{StaleState, TableOperation, TableStatus};
 
-use super::SERIES_BYTES;
-use crate::exposition::{Exposition, Kind};
+use super::{SERIES_BYTES, declared};
+use crate::exposition::Exposition;
 use crate::watched::{Watched, WatchedConnector};
 
 /// The most tables with series of their own, over all connectors.
@@ -57,24 +57,17 @@ pub(super) fn write(exposition: &mut Exposition, watched: &Watched, bytes: usize
 }
 
 fn write_totals(exposition: &mut Exposition, totals: &[(&str, Totals)]) {
-    let mut each = |name, help: &str, value: fn(&Totals) -> u64| {
-        let mut family = exposition.family(Kind::Gauge, name, help);
+    let mut each = |metric, value: fn(&Totals) -> u64| {
+        let mut family = exposition.family(metric);
         for (connector, sums) in totals {
             family.series(&[("connector", connector)], value(sums));
         }
     };
-    each("pillion_connector_tables", "Number of captured tables.", |sums| sums.tables);
-    each("pillion_connector_tables_without_series", "Captured tables omitted from the per-table metrics.", |sums| {
-        sums.without_series
-    });
-    each("pillion_connector_unfinished_snapshots", "Table snapshots that are running or waiting.", |sums| {
-        sums.unfinished_snapshots
-    });
-    each("pillion_connector_snapshot_rows", "Rows read by the latest snapshot of each table, summed.", |sums| {
-        sums.snapshot_rows
-    });
-    let help = "Tables whose records may differ from their rows, by state.";
-    let mut stale = exposition.family(Kind::Gauge, "pillion_connector_stale_tables", help);
+    each(declared::CONNECTOR_TABLES, |sums| sums.tables);
+    each(declared::CONNECTOR_TABLES_WITHOUT_SERIES, |sums| sums.without_series);
+    each(declared::CONNECTOR_UNFINISHED_SNAPSHOTS, |sums| sums.unfinished_snapshots);
+    each(declared::CONNECTOR_SNAPSHOT_ROWS, |sums| sums.snapshot_rows);
+    let mut stale = exposition.family(declared::CONNECTOR_STALE_TABLES);
     for (connector, sums) in totals {
         for (state, count) in STALE_STATES.iter().zip(sums.stale) {
             stale.series(&[("connector", connector), ("state", state.name())], count);
@@ -83,26 +76,21 @@ fn write_totals(exposition: &mut Exposition, totals: &[(&str, Totals)]) {
 }
 
 fn write_tables(exposition: &mut Exposition, tables: &[(&str, String, TableStatus)]) {
-    let help = "Changes of a captured table by operation. Changes that are read again after a failure count again.";
-    let mut changes = exposition.family(Kind::Counter, "pillion_table_changes_total", help);
+    let mut changes = exposition.family(declared::TABLE_CHANGES_TOTAL);
     for (connector, name, table) in tables {
         for operation in TableOperation::ALL {
             let labels = [("connector", *connector), ("table", name), ("operation", operation.name())];
             changes.series(&labels, table.count(*operation));
         }
     }
-    let mut each = |metric, help: &str, value: fn(&TableStatus) -> Option<u64>| {
-        let mut family = exposition.family(Kind::Gauge, metric, help);
+    let mut each = |metric, value: fn(&TableStatus) -> Option<u64>| {
+        let mut family = exposition.family(metric);
         for (connector, name, table) in tables.iter().filter(|(.., table)| table.snapshot.is_unfinished()) {
             if let Some(value) = value(table) {
                 family.series(&[("connector", connector), ("table", name)], value);
             }
         }
     };
-    each("pillion_table_snapshot_rows", "Rows read by the table's unfinished snapshot.", |table| {
-        Some(table.snapshot.rows_read)
-    });
-    each("pillion_table_snapshot_estimated_rows", "Estimated rows of a table with an unfinished snapshot.", |table| {
-        table.snapshot.rows_estimated
-    });
+    each(declared::TABLE_SNAPSHOT_ROWS, |table| Some(table.snapshot.rows_read));
+    each(declared::TABLE_SNAPSHOT_ESTIMATED_ROWS, |table| table.snapshot.rows_estimated);
 }

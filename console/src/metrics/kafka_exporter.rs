@@ -8,8 +8,8 @@ use axum::response::Response;
 use pillion_broker::BrokerObserver;
 use pillion_broker::internal::{Position, log_ranges, positions};
 
-use super::{LIMITS, respond};
-use crate::exposition::{Exposition, Kind};
+use super::{LIMITS, declared, respond};
+use crate::exposition::Exposition;
 use crate::memory::Reservation;
 use crate::watched::Watched;
 
@@ -59,12 +59,12 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     let members = watched.replica_set().map(|set| set.status().members);
     let brokers = members.map_or(1, |members| members.iter().filter(|member| !member.is_silent).count());
     let mut exposition = Exposition::default();
-    exposition.gauge("kafka_brokers", "Brokers that are up.", brokers);
+    exposition.single(declared::KAFKA_BROKERS, brokers);
     let mut budget = Budget { bytes: bytes / 2, omitted: 0 };
     write_groups(&mut exposition, &groups(&broker, &mut budget));
     budget.bytes += bytes / 2;
     write_topics(&mut exposition, &topics(&broker, &mut budget));
-    exposition.gauge("pillion_exporter_omitted", "Topics and groups whose series exceed a limit.", budget.omitted);
+    exposition.single(declared::EXPORTER_OMITTED, budget.omitted);
     exposition.finish()
 }
 
@@ -95,44 +95,44 @@ fn groups(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Group> {
 }
 
 fn write_topics(exposition: &mut Exposition, topics: &[Topic]) {
-    let mut counts = exposition.family(Kind::Gauge, "kafka_topic_partitions", "Partitions of the topic.");
+    let mut counts = exposition.family(declared::KAFKA_TOPIC_PARTITIONS);
     for topic in topics {
         counts.series(&[("topic", &topic.name)], topic.partitions.len());
     }
-    let mut write = |name, help, value: fn(&Range<i64>) -> i64| {
-        let mut family = exposition.family(Kind::Gauge, name, help);
+    let mut write = |metric, value: fn(&Range<i64>) -> i64| {
+        let mut family = exposition.family(metric);
         for topic in topics {
             for (index, range) in topic.partitions.iter().enumerate() {
                 family.series(&[("partition", &index.to_string()), ("topic", &topic.name)], value(range));
             }
         }
     };
-    write("kafka_topic_partition_current_offset", "The high watermark.", |range| range.end);
-    write("kafka_topic_partition_oldest_offset", "The log start offset.", |range| range.start);
+    write(declared::KAFKA_TOPIC_PARTITION_CURRENT_OFFSET, |range| range.end);
+    write(declared::KAFKA_TOPIC_PARTITION_OLDEST_OFFSET, |range| range.start);
 }
 
 fn write_groups(exposition: &mut Exposition, groups: &[Group]) {
-    let mut members = exposition.family(Kind::Gauge, "kafka_consumergroup_members", "Members of the group.");
+    let mut members = exposition.family(declared::KAFKA_CONSUMERGROUP_MEMBERS);
     for group in groups {
         members.series(&[("consumergroup", &group.name)], group.members);
     }
     let by_topic = groups.iter().flat_map(|group| group.topics.iter().map(|(topic, all)| (&group.name, topic, all)));
     // A client can commit any offset, so a sum may exceed 64 bits.
-    let mut write = |name, sum_name, help, value: fn(&Position) -> i128| {
-        let mut family = exposition.family(Kind::Gauge, name, &format!("{help} in the partition."));
+    let mut write = |metric, sum, value: fn(&Position) -> i128| {
+        let mut family = exposition.family(metric);
         for (group, topic, positions) in by_topic.clone() {
             for one in positions {
                 let partition = one.partition.to_string();
                 family.series(&[("consumergroup", group), ("partition", &partition), ("topic", topic)], value(one));
             }
         }
-        let mut sums = exposition.family(Kind::Gauge, sum_name, &format!("{help}, summed over the partitions."));
+        let mut sums = exposition.family(sum);
         for (group, topic, positions) in by_topic.clone() {
             sums.series(&[("consumergroup", group), ("topic", topic)], positions.iter().map(value).sum::<i128>());
         }
     };
-    write("kafka_consumergroup_current_offset", "kafka_consumergroup_current_offset_sum", "Committed offset", |one| {
+    write(declared::KAFKA_CONSUMERGROUP_CURRENT_OFFSET, declared::KAFKA_CONSUMERGROUP_CURRENT_OFFSET_SUM, |one| {
         one.offset.into()
     });
-    write("kafka_consumergroup_lag", "kafka_consumergroup_lag_sum", "Consumer lag", |one| one.lag.into());
+    write(declared::KAFKA_CONSUMERGROUP_LAG, declared::KAFKA_CONSUMERGROUP_LAG_SUM, |one| one.lag.into());
 }

@@ -7,6 +7,7 @@ mod backups;
 mod broker;
 mod captured_tables;
 mod connectors;
+pub(crate) mod declared;
 mod groups;
 pub(crate) mod kafka_exporter;
 mod problems;
@@ -27,7 +28,7 @@ use pillion_broker::{BrokerObserver, BrokerSnapshot, SnapshotLimits};
 use pillion_trace_context::telemetry::dropped_log_lines;
 
 use crate::backlog::uncommitted;
-use crate::exposition::{Exposition, Kind};
+use crate::exposition::Exposition;
 use crate::history::TOTALS;
 use crate::memory::Reservation;
 use crate::watched::Watched;
@@ -94,20 +95,10 @@ fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Ve
 fn scrape(watched: &Watched, bytes: usize) -> String {
     let mut exposition = Exposition::default();
     let version = env!("CARGO_PKG_VERSION");
-    exposition
-        .family(Kind::Gauge, "pillion_build_info", "Always 1. The label holds the version.")
-        .series(&[("version", version)], 1);
+    exposition.family(declared::BUILD_INFO).series(&[("version", version)], 1);
     let ready = u8::from(crate::health::readiness(watched, None).ready);
-    exposition.gauge(
-        "pillion_ready",
-        "1 while the broker and all connectors are ready, as reported by /readyz.",
-        ready,
-    );
-    exposition.counter(
-        "pillion_stderr_dropped_lines_total",
-        "Log lines that were dropped because standard error did not accept them.",
-        dropped_log_lines(),
-    );
+    exposition.single(declared::READY, ready);
+    exposition.single(declared::STDERR_DROPPED_LINES_TOTAL, dropped_log_lines());
     problems::write(&mut exposition, watched);
     let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
     if let Some((seen, details)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {

@@ -2,14 +2,14 @@
 
 use std::time::Instant;
 
-use crate::exposition::{Exposition, Kind};
+use super::declared;
+use crate::exposition::Exposition;
 use crate::problems::{Severity, codes, list};
 use crate::watched::Watched;
 
 pub(super) fn write(exposition: &mut Exposition, watched: &Watched) {
     let problems = list(watched, Instant::now());
-    let help = "Current problems. `pillion status` shows their causes and fixes.";
-    let mut family = exposition.family(Kind::Gauge, "pillion_problems", help);
+    let mut family = exposition.family(declared::PROBLEMS);
     for code in codes::ALL {
         for severity in [Severity::Critical, Severity::Warning] {
             let count = problems.iter().filter(|it| it.code == code.name && it.severity == severity).count();

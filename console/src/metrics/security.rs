@@ -2,7 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::exposition::{Exposition, Kind};
+use super::declared;
+use crate::exposition::Exposition;
 use crate::watched::Watched;
 
 /// The `listener` label of the console's certificate. The broker's listeners have upper-case names.
@@ -13,33 +14,17 @@ pub(super) fn write(exposition: &mut Exposition, watched: &Watched) {
     let broker = watched.broker();
     let mut certificates: Vec<(String, SystemTime)> = Vec::new();
     if let Some(seen) = broker.as_ref().and_then(|broker| broker.authentication()) {
-        exposition.counter("pillion_broker_authentications_total", "Successful authentications.", seen.successes);
-        exposition.counter(
-            "pillion_broker_authentication_failures_total",
-            "Failed TLS handshakes and SASL authentications.",
-            seen.failures,
-        );
+        exposition.single(declared::BROKER_AUTHENTICATIONS_TOTAL, seen.successes);
+        exposition.single(declared::BROKER_AUTHENTICATION_FAILURES_TOTAL, seen.failures);
         certificates = seen.certificates;
     }
     if let Some(seen) = broker.and_then(|broker| broker.enforcement()) {
-        exposition.counter("pillion_broker_authorization_denials_total", "Operations denied by ACLs.", seen.denials);
-        exposition.counter(
-            "pillion_broker_throttled_requests_total",
-            "Requests that were throttled by a quota.",
-            seen.throttled_requests,
-        );
-        exposition.counter(
-            "pillion_broker_throttle_seconds_total",
-            "Sum of the throttle times that quotas imposed.",
-            seen.throttle_time.as_secs_f64(),
-        );
+        exposition.single(declared::BROKER_AUTHORIZATION_DENIALS_TOTAL, seen.denials);
+        exposition.single(declared::BROKER_THROTTLED_REQUESTS_TOTAL, seen.throttled_requests);
+        exposition.single(declared::BROKER_THROTTLE_SECONDS_TOTAL, seen.throttle_time.as_secs_f64());
     }
     certificates.extend(watched.certificate().map(|own| (CONSOLE.to_owned(), own.certificate().expires_at())));
-    let mut expiry = exposition.family(
-        Kind::Gauge,
-        "pillion_certificate_expiry_timestamp_seconds",
-        "Time at which a listener's TLS certificate expires, in seconds since the Unix epoch.",
-    );
+    let mut expiry = exposition.family(declared::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS);
     for (listener, time) in &certificates {
         expiry.series(&[("listener", listener)], time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
     }

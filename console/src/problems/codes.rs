@@ -1,4 +1,4 @@
-//! The kinds of problem. A code is stable once it is released, and a test compares docs/troubleshooting.md with this table.
+//! The kinds of problem. A code is stable once it is released, and `make generated` copies this table into docs/troubleshooting.md.
 
 use super::problem::Severity::{self, Critical, Warning};
 

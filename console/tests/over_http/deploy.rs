@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use pillion_console::internal::problems::codes::{self, Code};
 use serde_json::Value;
 
 use crate::metrics::{busy, parse};
@@ -64,17 +63,8 @@ async fn dashboard_and_alerts_ask_for_what_there_is_and_leave_nothing_out() {
     assert_eq!(unknown(&watched, &known), [""; 0]);
 
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring.md")).unwrap();
-    let undocumented: Vec<&String> = families.keys().filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert_eq!(undocumented, [""; 0], "docs/monitoring.md lists every metric");
     let mut named = page.split('`').filter(|word| word.starts_with("Pillion") && !word.contains(' '));
     assert_eq!(named.find(|name| !alerts.contains(&format!("- alert: {name}\n"))), None);
-}
-
-#[test]
-fn the_manual_lists_the_codes_as_they_are_declared() {
-    let row = |it: &Code| format!("| `{}` | {} | {} | {} |\n", it.name, it.severity.name(), it.condition, it.fix);
-    let table = format!("|-|-|-|-|\n{}\n", codes::ALL.iter().map(row).collect::<String>());
-    assert!(read("../docs/troubleshooting.md").contains(&table), "docs/troubleshooting.md needs this table:\n{table}");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn the_fix_of_every_problem_has_only_complete_commands() {
 /// The code of all files below `path`, without tests, comments and help texts, which mention commands by their names.
 fn messages(path: &Path) -> String {
     let name = path.file_stem().unwrap().to_str().unwrap();
-    if ["tests", "printed_commands", "spellings"].contains(&name) {
+    if ["tests", "printed_commands", "reference", "spellings"].contains(&name) {
         return String::new();
     }
     if path.is_dir() {
