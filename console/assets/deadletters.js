@@ -40,13 +40,13 @@ export function deadLetters(scope, settings) {
       const edits = inputs.filter(({ input, initial }) => input.value !== initial).map(({ name, input }) => [name, input.value]);
       const correction = scope.connector ? { columns: edits } : Object.fromEntries(edits);
       const { alreadyReplayed, warning } = await send("replay", one, correction);
-      setText(status, alreadyReplayed ? "That letter was already replayed." : `The event was written to ${correction.topic ?? one.origin} again.${warning ? ` Warning: ${warning}.` : ""}`);
+      setText(status, alreadyReplayed ? "That dead letter was already replayed." : `The event was written to ${correction.topic ?? one.origin} again.${warning ? ` Warning: ${warning}.` : ""}`);
       await update();
     } });
   }
 
   function dismiss(one) {
-    const content = h("p", {}, `The letter with key ${one.key ?? "(none)"} will no longer count as open. You can still replay it.`);
+    const content = h("p", {}, `The dead letter with key ${one.key ?? "(none)"} will no longer count as open. You can still replay it.`);
     openForm({ title: "Dismiss dead letter", content, action: "Dismiss letter", submit: async () => {
       await send("dismiss", one);
       setText(status, "");

@@ -13,8 +13,8 @@ function connectorBadges(one) {
     tone !== "good" && { text: state, tone },
     one.lagMs >= NOTABLE_LAG_MS && { text: `lag ${duration(one.lagMs / 1000)}`, tone: "warn" },
     one.openDeadLetters && { text: several(one.openDeadLetters, "dead letter"), tone: "bad", section: "letters" },
-    one.schedule?.failed && { text: several(one.schedule.failed, "rejected timer"), tone: "bad", section: "timers" },
-    one.schedule?.waiting && { text: several(one.schedule.waiting, "timer"), section: "timers" },
+    one.schedule?.failed && { text: several(one.schedule.failed, "rejected event"), tone: "bad", section: "timers" },
+    one.schedule?.waiting && { text: several(one.schedule.waiting, "scheduled event"), section: "timers" },
   ];
 }
 

@@ -30,7 +30,7 @@ export function messages(name, query, settings) {
     { title: "Trace", class: "nowrap optional", node: (record) => traceLink(record.traceId, settings, 8) },
   ], {
     key: identity,
-    label: "Messages",
+    label: "Records",
     empty: "",
     details: (record) => h("div", { class: "columns" },
       h("section", {}, changeFacts(record), show(record.value), record.value?.cut && h("p", { class: "more" }, recordLink(`Show the whole value (${bytes(record.value.bytes)})`, record))),
@@ -65,12 +65,12 @@ export function messages(name, query, settings) {
     [scanned, pages, next] = [scanned + found.scanned, pages + 1, found.resume];
     const isFiltered = wanted.key || wanted.value || wanted.header;
     const open = found.openTransaction;
-    const hidden = open && `An open transaction hides the messages from offset ${open.offset} of partition ${open.partition} on.`;
+    const hidden = open && `An open transaction hides the records from offset ${open.offset} of partition ${open.partition} on.`;
     const rest = found.undecodedKeys ? `Avro keys were not compared: ${found.undecodedKeys}.` : next ? "There may be more." : hidden ?? "There are no more.";
-    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "message")}. ${rest}` : hidden ?? emptiness(wanted, name));
+    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "record")}. ${rest}` : hidden ?? emptiness(wanted, name));
     table.highlightsNewRows = fields.live.checked;
-    const ending = fields.live.checked ? "Live: new messages appear at the top." : found.tooLarge.length ? "" : rest;
-    setText(status, records.length ? `Showing ${several(records.length, "message")}${isFiltered ? ` of ${count(scanned)} searched` : ""}. ${ending}` : "");
+    const ending = fields.live.checked ? "Live: new records appear at the top." : found.tooLarge.length ? "" : rest;
+    setText(status, records.length ? `Showing ${several(records.length, "record")}${isFiltered ? ` of ${count(scanned)} searched` : ""}. ${ending}` : "");
     on.hidden = next == null || fields.live.checked;
   }
 
@@ -87,8 +87,8 @@ export function messages(name, query, settings) {
 }
 
 function emptiness(wanted, name) {
-  if (wanted.from === "time" || wanted.from === "offset") return "There are no messages from this position on.";
-  return ["The topic has no committed messages. Produce one with ", h("code", {}, `echo hello | pillion produce ${operand(name)}`)];
+  if (wanted.from === "time" || wanted.from === "offset") return "There are no records from this position on.";
+  return ["The topic has no committed records. Produce one with ", h("code", {}, `echo hello | pillion produce ${operand(name)}`)];
 }
 
 function form(query) {

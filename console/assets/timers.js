@@ -21,7 +21,7 @@ export function scheduledEvents(name, { user }) {
     { title: "Type", update: (cell, timer) => setChildren(cell, [breakable(timer.type ?? "–")]) },
     { title: "Topic", class: "optional", text: (timer) => timer.topic },
     { title: "Due", class: "words", update: (cell, timer) => setChildren(cell, [due(timer)]) },
-  ], { key: (timer) => `${timer.table} ${timer.seq}`, label: "Timers", details });
+  ], { key: (timer) => `${timer.table} ${timer.seq}`, label: "Scheduled events", details });
   const list = waitingList({ path: "api/connector/timers", name, table, order: "that are due first", empty: "No event is scheduled." });
   const mayList = user?.isAdministrator ?? true;
   const element = h("div", { id: "timers", class: "spaced", hidden: true }, h("h2", {}, "Scheduled events"), problems, tiles.element,

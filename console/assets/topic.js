@@ -8,7 +8,7 @@ import { openProduceForm } from "./produce.js";
 import { fetchJson, post, refresh } from "./server.js";
 import { settingColumns } from "./settings.js";
 
-const TABS = { messages: "Messages", consumers: "Consumers", partitions: "Partitions", configuration: "Configuration" };
+const TABS = { messages: "Records", consumers: "Consumers", partitions: "Partitions", configuration: "Configuration" };
 
 // The part that all tabs share. `describe` updates it and returns the topic.
 export function topicPage(name, current, settings, ...content) {
@@ -23,7 +23,7 @@ export function topicPage(name, current, settings, ...content) {
       if (topic.configs.some((one) => one.name === "errors.deadletterqueue.group.enable" && one.value === "true")) actions.append(link("Dead letters", "topic", name, "dead-letters"));
       if (!topic.isWritable) actions.append(readOnly("Internal and progress topics cannot be changed here"));
       else if (!settings.allowWrites) actions.append(readOnly());
-      else actions.append(button("Delete topic", () => openDeleteForm(name), "danger"), button("Produce message", () => openProduceForm(name), "main"));
+      else actions.append(button("Delete topic", () => openDeleteForm(name), "danger"), button("Produce record", () => openProduceForm(name), "main"));
     }
     summary.replaceChildren(stats([
       ["Partitions", count(topic.partitionCount)],

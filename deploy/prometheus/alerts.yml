@@ -118,7 +118,7 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} cannot use the replica set's row in PostgreSQL"
+          summary: "{{ $labels.instance }} cannot use the membership record in PostgreSQL"
           description: "Traffic continues, but this member cannot be elected or change the in-sync set. Its log and its web console give the reason."
       - alert: PillionReplicaLogFailed
         expr: pillion_replica_set_log_failed == 1

@@ -76,15 +76,11 @@ Getting started:
   pillion init            write pillion.toml, which the commands in this folder then read
   pillion dev             run it with a local PostgreSQL
 
-In production, with DATABASE_URL set:
-  pillion setup --apply   create the tables, publications and slots
-  pillion run
+In production, with the variables that pillion.toml names:
+  pillion setup --role relay --apply   create the tables, and a database role for pillion
+  pillion run                          publish and deliver the events
 
-Capturing the changes of ordinary tables:
-  pillion run --postgres URL --capture tables --table public.customers --auto-init
-  pillion consume pillion.public.customers --read-committed --wait
-
-Settings:    flags override PILLION_* variables, which override --config FILE
+Settings:    flags override PILLION_* variables, which override pillion.toml
 Logs:        on standard error; PILLION_LOG=error|warn|info|debug, PILLION_LOG_FORMAT=human|json
 Traces:      sent to OTEL_EXPORTER_OTLP_ENDPOINT
 Colour:      on terminals, unless NO_COLOR is set

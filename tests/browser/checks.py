@@ -68,7 +68,7 @@ async def check_every_view_on_real_data(browser, program, pictures):
         await picture(browser, pictures, "topics")
         await shown(browser, pillion.url + "/#/topic/payments/configuration", "retention.ms")
         await picture(browser, pictures, "topic")
-        await shown(browser, pillion.url + "/#/topic/payments/messages?value=amount%22:%20199", "Showing 1 message")
+        await shown(browser, pillion.url + "/#/topic/payments/messages?value=amount%22:%20199", "Showing 1 record")
         await picture(browser, pictures, "messages")
         target = await browser.evaluate("document.querySelector('a[href*=\"16686\"]').href")
         assert target == "http://localhost:16686/trace/4bf92f3577b34da6a3ce929d0e0e4736", target
@@ -167,7 +167,7 @@ async def check_batches_that_are_too_large_are_named(browser, program, pictures)
 async def check_a_progress_topic_offers_no_way_to_produce(browser, program, pictures):
     async with Pillion(program, "broker", "--set", "ui.allow.writes=true") as pillion:
         pillion.run("topic", "create", "orders", "team-7412345678901234567-pillion")
-        await shown(browser, pillion.url + "/#/topic/orders/messages", "Produce message")
+        await shown(browser, pillion.url + "/#/topic/orders/messages", "Produce record")
         await shown(browser, pillion.url + "/#/topic/team-7412345678901234567-pillion/messages", "Read-only")
 
 
@@ -246,7 +246,7 @@ async def check_a_message_is_produced_only_where_it_is_allowed(browser, program,
     async with Pillion(program, "broker", "--set", "ui.allow.writes=true") as pillion:
         pillion.run("topic", "create", "orders", "--partitions", "1")
         await shown(browser, pillion.url + "/#/topic/orders/messages")
-        await browser.evaluate("[...document.querySelectorAll('button')].find((one) => one.textContent === 'Produce message').click()")
+        await browser.evaluate("[...document.querySelectorAll('button')].find((one) => one.textContent === 'Produce record').click()")
         await browser.wait("document.querySelector('main dialog').open")
         await browser.evaluate("document.querySelector('main dialog textarea').value = '{\"by\": \"hand\"}'")
         await picture(browser, pictures, "produce")

@@ -9,7 +9,7 @@ from project import Project
 from subscription_checks import FAILING, HOSTILE
 
 PENDING = "[aria-label='Pending events']"
-TIMERS = "[aria-label='Timers']"
+TIMERS = "[aria-label='Scheduled events']"
 ERROR = f"CardDeclined: {HOSTILE}\n" + "    at Payments.charge(Payments.java:42)\n" * 15 + "Caused by: the last line"
 
 
@@ -58,7 +58,7 @@ async def check_the_flow_of_one_service_leads_to_its_waiting_events(browser, pro
             await browser.wait("scrollY > 0")
             await fits(page, "pending-events")
             await page.open("")
-            await page.click("61 timers", ".flow a")
+            await page.click("61 scheduled events", ".flow a")
             await page.shows(HOSTILE, f"{TIMERS} tr:first-child a")
             await browser.wait("scrollY > 0")
             await fits(page, "timers")

@@ -16,7 +16,7 @@ from subscription_checks import HOSTILE, database
 from pillion import Pillion
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
-ROWS = "[aria-label=Messages] tbody tr"
+ROWS = "[aria-label=Records] tbody tr"
 
 
 def api(pillion, path, **parameters):

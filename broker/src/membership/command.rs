@@ -68,7 +68,7 @@ pub(crate) enum CommandError {
     ElectionNotNeeded(NodeId),
     #[error("node {0} is running and has every committed record. Elect that node instead")]
     BetterCandidate(NodeId),
-    #[error("the replica set's row in PostgreSQL is current, so no repair is needed")]
+    #[error("the membership record in PostgreSQL is current, so no repair is needed")]
     RepairNotNeeded,
     /// The text is that of the [`super::ArbiterState`].
     #[error("{0}")]

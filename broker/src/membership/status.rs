@@ -96,15 +96,15 @@ pub(crate) enum Role {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum ArbiterState {
     #[default]
-    #[error("the replica set's row has not been read from PostgreSQL yet")]
+    #[error("the membership record has not been read from PostgreSQL yet")]
     Unread,
-    #[error("the replica set's row in PostgreSQL is current")]
+    #[error("the membership record in PostgreSQL is current")]
     Current,
-    #[error("the replica set's row in PostgreSQL cannot be reached: {0}")]
+    #[error("the membership record in PostgreSQL cannot be reached: {0}")]
     Unreachable(String),
     /// `missing` are the members that have not handed in their copies.
     #[error(
-        "PostgreSQL failed over or was restored, so the replica set's row may be out of date. It is repaired when \
+        "PostgreSQL failed over or was restored, so the membership record may be out of date. It is repaired when \
          enough members have responded; nodes {missing:?} have not. Start them, or run `pillion cluster repair` if \
          they are lost"
     )]
@@ -115,24 +115,24 @@ pub(crate) enum ArbiterState {
     )]
     EarlierTimeline { found: u32, expected: u32 },
     #[error(
-        "the replica set's row was written on another PostgreSQL server or database (identifier {expected}, not \
+        "the membership record was written on another PostgreSQL server or database (identifier {expected}, not \
          {found}). Check --cluster. The set follows an upgraded or moved database once every member uses it. If a \
          member is lost, or the database was recreated or restored, run `pillion cluster repair`"
     )]
     OtherSystem { found: i64, expected: i64 },
     #[error(
-        "the row in PostgreSQL belongs to another cluster, {0}. Check --cluster and cluster.name. If that cluster was \
+        "the membership record in PostgreSQL belongs to another cluster, {0}. Check --cluster and cluster.name. If that cluster was \
          created by mistake, stop it and delete its row from pillion_replica_sets"
     )]
     OtherCluster(String),
     #[error(
-        "the replica set's row in PostgreSQL is damaged or was written by a newer pillion. Upgrade this node, or \
+        "the membership record in PostgreSQL is damaged or was written by a newer pillion. Upgrade this node, or \
          delete the row from pillion_replica_sets so that the members restore it"
     )]
     Unreadable,
     /// Only a node without a copy of the row has this state.
     #[error(
-        "PostgreSQL has lost the replica set's row, and this node joins when the members have restored it. Start \
+        "PostgreSQL has lost the membership record, and this node joins when the members have restored it. Start \
          them, and run `pillion cluster repair` if one has lost its data. To create a new set instead, stop them and \
          delete the row from pillion_replica_sets"
     )]

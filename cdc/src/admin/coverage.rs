@@ -45,7 +45,7 @@ pub enum PruneError {
     Control(#[from] ControlError),
     /// There is no slot to say what is published.
     #[error(
-        "replication slot {0} does not exist, so it is unknown which rows are published. Check slot.name, or run `pillion outbox init`"
+        "replication slot {0} does not exist, so it is unknown which rows are published. Check slot.name, or run `pillion setup --apply` (without a project, `pillion outbox init`)"
     )]
     NoSlot(String),
     /// The slot will never say it.

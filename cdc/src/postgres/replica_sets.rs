@@ -132,7 +132,7 @@ impl ReplicaSetTable {
         let rows = ask(self.take_connection().await?.client(), &query).await.map_err(|error| self.explain(&error))?;
         match rows.first().and_then(|row| row.get(0)) {
             Some("t") => Ok(()),
-            _ => Err(ReplicaSetTableError(format!("the replica set's row cannot be written. {PRIVILEGES}"))),
+            _ => Err(ReplicaSetTableError(format!("the membership record cannot be written. {PRIVILEGES}"))),
         }
     }
 
@@ -164,7 +164,8 @@ impl ReplicaSetTable {
                 let (version, server) = (version.parse().ok()?, history(row, 3)?);
                 Some(ReplicaSetRow { version, server, document: row.get(5)?.to_owned() })
             };
-            let reason = "the row is damaged. Delete it from pillion_replica_sets, so that the members restore it";
+            let reason =
+                "the membership record is damaged. Delete it from pillion_replica_sets, so that the members restore it";
             stored().ok_or_else(|| ReplicaSetTableError(reason.to_owned()))
         });
         let stored = stored.transpose()?;

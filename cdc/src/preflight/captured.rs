@@ -157,7 +157,7 @@ pub(crate) async fn check(
         if is_suitable && tables.catalog.publication.is_some() && !table.is_published() {
             let (name, publication) = (table.name(), &config.publication);
             let message = format!(
-                "table {name} is not in publication {publication}, so its changes are missing from the stream. Run `pillion cdc init --apply`, or `ALTER PUBLICATION {} ADD TABLE ONLY {}`",
+                "table {name} is not in publication {publication}, so its changes are missing from the stream. Run `pillion setup --apply` (without a project, `pillion cdc init --apply`), or `ALTER PUBLICATION {} ADD TABLE ONLY {}`",
                 identifier(publication),
                 name.quoted()
             );
@@ -233,7 +233,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
     let (name, options) = (&config.publication, &config.capture);
     let Some(publication) = &tables.catalog.publication else {
         let message = format!(
-            "publication {name} does not exist. Run `pillion cdc init --apply`, unless the slot has been read with another publication; in that case set publication.name to that one. If it was dropped, the changes since then are missing from the stream: drop the slot and its backup copies, which `pillion doctor` lists. Then {RECOVERY}"
+            "publication {name} does not exist. Run `pillion setup --apply` (without a project, `pillion cdc init --apply`), unless the slot has been read with another publication; in that case set publication.name to that one. If it was dropped, the changes since then are missing from the stream: drop the slot and its backup copies, which `pillion doctor` lists. Then {RECOVERY}"
         );
         return Some(Problem::of_connector(Check::Publication, Scope::Missing, message));
     };
@@ -307,7 +307,7 @@ pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFai
     Ok(failures.pop().map(|failure| {
         let (scope, message) = match &failure {
             CheckFailure::NoSlot { .. } => (Scope::Missing, format!(
-                "replication slot {name} does not exist. Run `pillion cdc init --apply`, or start with --auto-init. If the connector has run before, {RECOVERY}"
+                "replication slot {name} does not exist. Run `pillion setup --apply` (without a project, `pillion cdc init --apply`). If the connector has run before, {RECOVERY}"
             )),
             CheckFailure::SlotInvalidated { cause, confirmed, .. } => (Scope::Connector, format!(
                 "replication slot {name} is invalidated ({cause}). Changes committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({})`, and its backup copies, which `pillion doctor` lists. Then {RECOVERY}",

@@ -77,7 +77,7 @@ pub(crate) async fn warnings(client: &Client, config: &ConnectorConfig) -> Resul
     };
     if lacks_failover {
         warnings.push(format!(
-            "slot {slot} is not a failover slot, so it is lost in a failover. Stop the connector and run `{init}`, which makes it one"
+            "slot {slot} is not a failover slot, so it is lost in a failover. Stop the connector and run `pillion setup --apply` (without a project, `{init}`), which makes it one"
         ));
     }
     if synchronized.trim().is_empty() {

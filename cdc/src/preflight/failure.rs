@@ -29,7 +29,7 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist. Run `pillion outbox init`, or `pillion setup --apply` in a project, unless the slot has been read with another publication. In that case set publication.name to that one, because a new one cannot deliver the changes that wait in the slot"
+        "publication {name} does not exist. Run `pillion setup --apply` (without a project, `pillion outbox init`), unless the slot has been read with another publication. In that case set publication.name to that one, because a new one cannot deliver the changes that wait in the slot"
     )]
     NoPublication {
         /// Its name.
@@ -43,7 +43,7 @@ pub enum CheckFailure {
     },
     /// A table does not exist.
     #[error(
-        "table {table} does not exist. If it was renamed or moved, put its new name in table.include.list. Otherwise run `pillion outbox init`, or `pillion setup --apply` in a project. They create no table for a regular expression"
+        "table {table} does not exist. If it was renamed or moved, put its new name in table.include.list. Otherwise run `pillion setup --apply` (without a project, `pillion outbox init`). They create no table for a regular expression"
     )]
     NoTable {
         /// Its name.
@@ -118,7 +118,7 @@ pub enum CheckFailure {
     },
     /// There is no such slot.
     #[error(
-        "replication slot {name} does not exist. If the connector has run before, run `pillion recover`. Otherwise run `pillion outbox init`, or `pillion setup --apply` in a project; rows committed before that are not published"
+        "replication slot {name} does not exist. If the connector has run before, run `pillion recover`. Otherwise run `pillion setup --apply` (without a project, `pillion outbox init`); rows committed before that are not published"
     )]
     NoSlot {
         /// Its name.

@@ -208,7 +208,7 @@ impl Destination {
         let (outbox, exists) = scheduled::destination_among(client, config, table, &names).await?;
         if !exists {
             return Err(not_ready(format!(
-                "table {table} does not exist. Run `pillion outbox init --scheduled={table} --apply` with the connector's other flags and settings, or correct schedule.table"
+                "table {table} does not exist. Check schedule.table, and run `pillion setup --apply`. Without a project, run `pillion outbox init --scheduled={table} --apply` with the connector's other flags and settings"
             )));
         }
         catalog.tables =

@@ -58,7 +58,11 @@ fn advice(config: &ConnectorConfig, others: &[String]) -> String {
             others.join(", ")
         )
     };
-    let init = if config.capture.is_enabled() { "`pillion cdc init --apply`" } else { "`pillion outbox init --apply`" };
+    let init = if config.capture.is_enabled() {
+        "`pillion setup --apply` (without a project, `pillion cdc init --apply`)"
+    } else {
+        "`pillion setup --apply` (without a project, `pillion outbox init --apply`)"
+    };
     let repair = match config.delivery {
         Delivery::AtLeastOnce if config.capture.is_enabled() => {
             "start once with --adopt-slot, and run `pillion cdc resync TABLE`"

@@ -39,7 +39,7 @@ async fn a_publication_dropped_while_running_is_named_and_so_is_the_way_over_the
     running.until_streaming().await;
     client.batch_execute("drop publication pillion_outbox").await?;
     insert(&client, "outbox", 1).await?;
-    assert_ends_with(running, &["publication pillion_outbox does not exist. Run `pillion outbox init`"]).await?;
+    assert_ends_with(running, &["publication pillion_outbox does not exist. Run `pillion setup --apply`"]).await?;
 
     // From version 18 on the server passes over what it cannot decode, and goes on.
     if client.query_one("select current_setting('server_version_num')::int >= 180000", &[]).await?.try_get(0)? {

@@ -35,7 +35,7 @@ codes! {
     DISK_FULL = "disk-full", Critical, "the disk is full, so produce requests are rejected",
         "Free space is below `log.min.free.bytes`.", "Free some space, or shorten retention.";
     DISK_LOW = "disk-low", Warning, "little disk space is left",
-        "Free space is below twice that.", "Enlarge the volume, or shorten retention.";
+        "Free space is below twice `log.min.free.bytes`.", "Enlarge the volume, or shorten retention.";
     STORAGE_FAILED = "storage-failed", Critical, "its storage has failed",
         "A write failed, or a partition is offline.", "Check the disk, run `pillion log verify`, and restart.";
     PARTITIONS_DAMAGED = "partitions-damaged", Critical, "partitions have damaged batches",
@@ -47,7 +47,7 @@ codes! {
         "The broker discarded records that it may have acknowledged, or could not check a commit after a crash.",
         "Run `pillion outbox audit --repair`, and check other producers' records.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
-        "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if only the marker at the group's offset was deleted.",
+        "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if retention deleted only a transaction marker at the group's offset.",
         "Unless the topic was deleted, raise the retention or fix its consumers. `pillion outbox republish --help` shows how to send events again, to every group.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
@@ -56,7 +56,7 @@ codes! {
         "The broker could not create a topic of `declared.topics`, or add its partitions.",
         "Remove the cause or correct the entry, and restart pillion.";
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
-        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. With `ui.stuck.time.ms`, a group without members is listed only if it is a service's, and is then critical.",
+        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. In a project, a group without members is listed only if it belongs to a long-running service. It is then critical once its records have waited for `ui.stuck.time.ms`.",
         "Start or fix its consumers. If the group was renamed or is no longer used, run `pillion group delete NAME`.";
     ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
         "In the last hour, a `read_uncommitted` or kafka-go consumer fetched records of an aborted transaction.",
@@ -74,14 +74,14 @@ codes! {
     CONNECTOR_PAUSED = "connector-paused", Critical, "paused in the web console",
         "Someone paused the connector. It is critical after 15 minutes, unless a standby publishes.", "Resume it there.";
     CONNECTOR_STALLED = "connector-stalled", Critical, "not publishing",
-        "For 30 s, it has had no connection, or changes have waited and none has moved.",
+        "The connector has had no connection for 30 s, or has published none of the waiting changes in that time.",
         "Check PostgreSQL and the broker; the connector resumes by itself.";
     SLOT_TAKEN = "slot-taken", Critical, "another client consumes its slot",
         "Debezium, another program, or a pillion that publishes to another cluster holds the connector's slot.",
         "Stop that client, and keep it from restarting. If both are meant to run, give the newer one its own `slot.name`.";
     GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
-        "`--adopt-slot`, `--accept-timeline` or `auto.init` passed a gap, the outbox was outside its publication, or a recovery had doubts.",
-        "Check those events' effects. After a flag, remove it. Unless you skipped the events on purpose, run `pillion outbox audit --repair`, with `--since all` after a lost volume. After a takeover or a recreated table, give `--since` the time at which the gap began.";
+        "Some events may have been skipped, repeated or reordered. The problem names the cause: a start with `--adopt-slot`, `--accept-timeline` or `auto.init`; rows that were written while the publication did not include the outbox; or a recovery that could not verify every row.",
+        "Check the effects of those events. If you started pillion with a flag that accepts a gap, remove the flag. Unless you skipped the events on purpose, run `pillion outbox audit --repair`. After a lost volume, add `--since all`. If pillion took over another program's slot or the table was recreated, add `--since` with the time at which the gap began.";
     CONVERTERS_UNKNOWN = "converters-unknown", Warning, "its keys and values may differ from Debezium's",
         "A connector takes over Debezium's slot, and neither its file nor a setting names the converters.",
         "Set `key.converter` and `value.converter` to the Connect worker's.";
@@ -105,16 +105,16 @@ codes! {
     SNAPSHOT_STALLED = "snapshot-stalled", Warning, "a snapshot makes no progress",
         "A snapshot has read no row for 15 minutes.", "Look for a long transaction or a lock on the table.";
     TIMERS_STALLED = "timers-stalled", Critical, "scheduled events are not released",
-        "For 30 s, an error has prevented releases, or an event has been due and none was released.",
+        "No scheduled event has been released for 30 s, although one is due or an error prevents the release.",
         "Remove the error, or end the transaction that locks the event's row.";
     TIMERS_REJECTED = "timers-rejected", Critical, "the outbox rejected scheduled events",
         "The outbox rejected scheduled events. It is critical once it has been listed for `ui.stuck.time.ms`.",
-        "Delete them, or fix the cause and set their error to NULL, unless it says that they will be retried.";
+        "Fix the cause, which is in each row's `error` column. Unless that error says that the event will be retried, then set it to NULL. To give an event up, delete its row.";
     SUBSCRIPTION_FAILED = "subscription-failed", Critical, "failed",
         "An error stopped the subscription, or one of its topics was deleted.",
         "Remove the cause; the subscription retries by itself.";
     SUBSCRIPTION_STALLED = "subscription-stalled", Critical, "not delivering",
-        "It has had no connection for 30 s, or its table has been full and unchanged for five minutes.",
+        "The subscription has had no connection for 30 s, or its table has been full and unchanged for five minutes.",
         "Check its database, its workers and the broker.";
     TOPIC_MISSING = "topic-missing", Warning, "waits for a topic",
         "A topic that a subscription names has not existed for three minutes.",
@@ -126,7 +126,7 @@ codes! {
         "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining.",
         "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
-        "One transaction has held an event, and so its key, for a minute.", "Give the handler a timeout.";
+        "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Give the handler a timeout.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
         "An earlier release installed the subscription's functions. They keep working.",
         "Run `pillion subscription init NAME --apply` as their owner or an administrator, or omit `--apply` to print a migration.";
@@ -137,12 +137,12 @@ codes! {
         "A connector's dead letter is neither replayed nor dismissed. It is critical once it has waited for `ui.stuck.time.ms`.",
         "Run `pillion dead-letter list` to see the causes. Publish the oldest with `pillion dead-letter replay POSITION`, adding `--column COLUMN=VALUE` to correct it, or give it up with `pillion dead-letter dismiss POSITION`.";
     DEAD_LETTERS_UNKNOWN = "dead-letters-unknown", Warning, "its dead letters cannot be counted",
-        "The letters or their states cannot be read.", "Check the connector's ACLs, and run `pillion dead-letter list`.";
+        "The dead letters or their states cannot be read.", "Check the connector's ACLs, and run `pillion dead-letter list`.";
     WAL_RETAINED = "wal-retained", Critical, "PostgreSQL retains much WAL for it",
-        "A slot or its copy retains 1 GiB, or 80 % of `max_slot_wal_keep_size`. The latter is critical for the slot itself.",
+        "A slot or a slot copy retains 1 GiB of WAL, or 80 % of `max_slot_wal_keep_size`. It is critical if the connector's own slot reaches those 80 %.",
         "Get the connector streaming, end long transactions, or raise the limit. For a backup's copy, run `pillion backup now`.";
     SLOT_ABANDONED = "slot-abandoned", Warning, "nothing uses it",
-        "A slot named `pillion` or `pillion_*` is not configured and has been idle for three minutes, or no backup renews a copy.",
+        "A slot named `pillion` or `pillion_*` belongs to no configured connector, and has been idle for three minutes. A slot copy that backups no longer renew is reported too.",
         "If a stopped connector or a restore needs it, start that. Otherwise run `pillion remove connector CONNECTOR` with an administrator's database URL.";
     SUBSCRIPTION_MISSING = "subscription-missing", Warning, "nothing fills it",
         "A table of received events is not configured, and has had no subscription for three minutes.",
@@ -158,7 +158,7 @@ codes! {
     BACKUP_FAILING = "backup-failing", Warning, "the last attempt was incomplete",
         "The last backup had an error or a warning.", "Remove the cause, and run `pillion backup now`.";
     BACKUP_CONFLICT = "backup-conflict", Critical, "a lost volume would not be restored",
-        "The destination has another deployment's backups, or with `backup.restore=if-empty`, those of several data directories.",
+        "The destination has another deployment's backups. With `backup.restore=if-empty`, it is also a conflict if several data directories have written backups there.",
         "Give each deployment its own `backup.url`, or move the other folders that `pillion backup list` shows elsewhere.";
     BACKUP_OVERDUE = "backup-overdue", Warning, "the next one is overdue",
         "No backup was completed for two intervals and a minute.", "Run `pillion backup now` to see the cause.";
@@ -178,7 +178,7 @@ codes! {
         "A command found a connector or a subscription stopped. It is critical after a failure.",
         "Read its process's log, and start it.";
     PROBLEMS_HIDDEN = "problems-hidden", Critical, "its problems cannot be read",
-        "A command may not read the list. It is critical if `/problemz` fails.",
+        "The command's user is not allowed to read the list of problems. It is critical if `/problemz` fails.",
         "Set `ui.listen`, and pass `--command-config` with a user who may describe the cluster.";
     STATE_UNKNOWN = "state-unknown", Warning, "its state is unknown",
         "A command could not reach the console, the database or a topic.",

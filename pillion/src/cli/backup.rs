@@ -28,8 +28,7 @@ const DAY_MS: i64 = 86_400_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion run --postgres URL --set backup.url=s3://bucket/shop   back up every five minutes
-  pillion backup now --config pillion.toml
+  pillion backup now
   pillion backup list s3://bucket/shop
   pillion backup verify /mnt/backups --all
 
@@ -44,7 +43,7 @@ enum Command {
     /// Ask the running broker for a backup, and wait for it
     #[command(after_help = "\
 Examples:
-  pillion backup now --config pillion.toml
+  pillion backup now
   pillion backup now --data-dir /var/lib/pillion
 
 Run it on the broker's machine, as the broker's user. The backup is kept for backup.retention.ms.")]
@@ -63,14 +62,14 @@ Run it on the broker's machine, as the broker's user. The backup is kept for bac
         alias = "ls",
         after_help = "\
 Examples:
-  pillion backup list --config pillion.toml
+  pillion backup list
   pillion backup list s3://bucket/shop --json"
     )]
     List(DestinationFlags),
     /// Read a backup completely, and check every checksum
     #[command(after_help = "\
 Examples:
-  pillion backup verify --config pillion.toml
+  pillion backup verify
   pillion backup verify /mnt/backups --all
 
 The exit code is 1 if anything is missing or damaged.")]

@@ -13,28 +13,22 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{sidecar, signals};
 
-/// Run only the connector, publishing an outbox or table changes to pillion or any Kafka cluster
+/// Run only the connectors and the subscriptions, against a pillion broker or any Kafka cluster
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
 Examples:
-  pillion cdc --postgres postgresql://shop:secret@localhost/shop --bootstrap 127.0.0.1:9092
-  pillion cdc --postgres URL --bootstrap kafka-1:9092,kafka-2:9092 --table orders.outbox
-  pillion cdc --postgres URL --set 'route.topic.replacement=events.${routedByValue}'
-  pillion cdc --postgres URL --capture tables --table public.customers --auto-init
+  pillion cdc --bootstrap kafka-1:9092,kafka-2:9092           the project in this folder
+  pillion cdc --bootstrap kafka-1:9092 --connector orders     one connector, and no subscription
+  pillion cdc --bootstrap kafka-1:9092 --config outbox.json   a Debezium connector's file
+  pillion cdc --bootstrap kafka-1:9092 --postgres URL --auto-init
 
-To run several connectors in one process, give each a table in the --config file:
-  [connector.orders]
-  postgres.url = \"postgresql://…/orders\"
-Each inherits the top-level settings and gets its own slot, here pillion_orders.
+Set up a project's databases with `pillion setup` first. Without a project, --auto-init creates the
+publication and the replication slot at startup.
 
-The database needs wal_level=logical, a publication and a replication slot. --auto-init creates the
-last two at startup. To create them beforehand, run `pillion outbox init --apply` for an outbox, or
-`pillion cdc init --apply` for captured tables.
-
-A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
-instead, and the other connectors keep running."
+With on.failure=stop, a connector's fatal error ends the process. A project has on.failure=pause, so
+the connector is retried while the others keep running."
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]

@@ -25,7 +25,7 @@ use crate::config::{self, Layers, Part, Parts};
     after_help = "\
 Examples:
   pillion config                                  all settings with their effective values
-  pillion config --config pillion.toml --changed  only those that differ from the defaults
+  pillion config --changed                        only those that differ from the defaults
   pillion config --set num.partitions=3 --json
   pillion config check --config server.properties report every problem in a configuration
   pillion config keys                             describe every setting
@@ -70,7 +70,7 @@ struct Source {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion config check --config pillion.toml
+  pillion config check
   pillion config check --config debezium-connector.json
   pillion config check --config /etc/kafka/server.properties --json
 

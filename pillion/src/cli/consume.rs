@@ -44,7 +44,7 @@ const NOT_FOR_SHARE_GROUPS: [&str; 7] = ["group", "partitions", "from", "to", "k
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion consume outbox.event.order --read-committed   all committed records, then new ones
+  pillion consume outbox.event.order                    all records, then new ones
   pillion consume orders --from end                     only new records
   pillion consume orders --from -10 --exit-at-end       the last ten of each partition
   pillion consume orders --from 15m                     the last 15 minutes, then new records

@@ -37,12 +37,12 @@ type Row = ((i64, Place), LetterId, Value);
 #[command(after_help = "\
 Examples:
   pillion dead-letter list
-  pillion dead-letter show 0:17                       partition 0, offset 17
-  pillion dead-letter replay 0:17 --postgres URL --bootstrap H:9092 --column 'payload={\"total\": 100}'
+  pillion dead-letter show 0:17               partition 0, offset 17
+  pillion dead-letter replay 0:17 --column 'payload={\"total\": 100}'
   pillion dead-letter dismiss 0:18
-  pillion dead-letter list --topic dlq.jobs           a share group's
+  pillion dead-letter list --topic dlq.jobs   a share group's
 
-A letter is open until it is replayed or dismissed.
+A dead letter is open until it is replayed or dismissed.
 With on.error=dead-letter, the connector writes rows that it cannot publish to the dead-letter topic.
 With capture=tables that is <topic.prefix>.dead-letter. Such a change cannot be replayed, because it
 could overwrite a newer one: fix the cause, then run `pillion cdc snapshot TABLE --from KEY --to KEY`.")]
@@ -65,7 +65,7 @@ enum Command {
 #[command(after_help = "\
 Examples:
   pillion dead-letter list
-  pillion dead-letter list --config pillion.toml --state open
+  pillion dead-letter list --state open
   pillion dead-letter list --table public.outbox --reason topic --json")]
 struct List {
     /// List only rows of this table

@@ -34,20 +34,18 @@ use crate::trace_view::TraceView;
 
 const PARTS: Parts = Parts { broker: true, connector: true };
 
-/// Run the broker and the connector with an embedded PostgreSQL and a trace view, for local development
+/// Run the project with an embedded PostgreSQL and a trace view, for local development
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion dev                                       the project in this folder, or one database
-  pillion dev --data-dir ./dev --postgres-port 5433 --otlp-port 4318
-  pillion dev --table orders.outbox --table payments.outbox
-  pillion dev --capture tables --table 'public.*'   capture the tables that you create
+  pillion dev                    the project in this folder
+  pillion dev --data-dir ./dev   keep the data between runs
+  pillion dev --listen 127.0.0.1:19092 --set ui.listen=127.0.0.1:19180
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
-A connector that fails is retried (on.failure=pause), and a row that cannot be published becomes
-a dead letter unless you set on.error. Your migrations can create, drop and recreate the outbox.
-With an outbox, the table scheduled_events is ready, and the topics outbox.event.* are delivered
-into received_events by the subscription `dev`, unless you configure subscriptions.
+
+Without a project, it creates one database with the tables outbox, scheduled_events and
+received_events. See docs/without-a-project.md.
 
 Each database of a project or of --config becomes one on the embedded server, and keeps its URL
 across restarts. backup.url, cluster.postgres, bootstrap.servers and advertised.listeners are

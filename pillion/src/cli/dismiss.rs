@@ -25,8 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion dismiss 5f3a9c01 --config pillion.toml
-  pillion dismiss 5f3a9c01 --data-dir /var/lib/pillion      also while the broker is stopped
+  pillion dismiss 5f3a9c01
+  pillion dismiss 5f3a9c01 --data-dir /var/lib/pillion   also while the broker is stopped
   pillion dismiss gap-0c4e77d2 --console 127.0.0.1:9181
 
 `pillion status` shows each loss with its id. Other problems end when their cause does. Run it on

@@ -37,11 +37,10 @@ struct Line {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion doctor --postgres URL -b 127.0.0.1:9092
-  pillion doctor --config pillion.toml                 check every connector and subscription
-  pillion doctor --config pillion.toml --json          for a deployment pipeline
-  pillion doctor --config pillion.toml --command-config client.properties   as another user
-  pillion doctor --cluster URL                         check a replica set's database
+  pillion doctor                                      check every connector and subscription
+  pillion doctor --json                               for a deployment pipeline
+  pillion doctor --command-config client.properties   as another user
+  pillion doctor --cluster URL                        check a replica set's database
 
 Doctor changes nothing and does not disturb a running connector. It checks the database even if
 no broker is running. It also shows the running process's problems. The exit code is 1 if a check
@@ -260,7 +259,9 @@ async fn check_arbiter(url: &str, name: &str) -> Result<String> {
         let (_, row) = table.read().await?;
         table.check_privileges().await?;
         Ok(match row {
-            Some(_) => format!("the row of {name} can be read and written; `pillion cluster status` shows the members"),
+            Some(_) => format!(
+                "the membership record of {name} can be read and written; `pillion cluster status` shows the members"
+            ),
             None => format!("{name} has no row; the first member creates it, or running members restore it"),
         })
     };

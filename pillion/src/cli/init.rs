@@ -35,7 +35,7 @@ Examples:
   pillion init                   one service, whose database is in DATABASE_URL
   pillion init orders payments   a database each, in ORDERS_DATABASE_URL and PAYMENTS_DATABASE_URL
 
-The file has no secret, so commit it. An existing file is never changed. See docs/project.md.")]
+The file has no secret, so commit it. An existing file is never changed. See docs/saga.md.")]
 pub(super) struct Arguments {
     /// Service names
     #[arg(value_name = "SERVICE", value_parser = section_name)]

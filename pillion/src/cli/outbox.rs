@@ -14,12 +14,10 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox init                                  print the setup SQL
-  pillion outbox init --postgres URL --apply           create what is missing
-  pillion outbox status --config pillion.toml --json
-  pillion outbox audit --config pillion.toml           check that every event was delivered once
-  pillion outbox prune --older-than 7d --config pillion.toml
-  pillion outbox republish --from 0/1926F58 --config pillion.toml")]
+  pillion outbox status --json
+  pillion outbox audit   check that every event was delivered once
+  pillion outbox prune --older-than 7d
+  pillion outbox republish --connector orders --from 2026-01-31T12:00:00Z")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,

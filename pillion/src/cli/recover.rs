@@ -27,8 +27,8 @@ use crate::own_broker;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion recover --config pillion.toml --dry-run
-  pillion recover --config pillion.toml --connector orders --yes
+  pillion recover --dry-run
+  pillion recover --connector orders --yes
 
 It compares the table with the topics, publishes the missing rows in order, and replaces the slot.
 Captured tables are resynchronized instead.

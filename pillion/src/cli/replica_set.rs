@@ -26,15 +26,15 @@ const ROW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[command(after_help = "\
 Examples:
   pillion cluster status --cluster postgresql://pillion:secret@db/pillion
-  pillion cluster switchover --to 2 --config pillion.toml
-  pillion cluster remove 3 --cluster URL
+  pillion cluster switchover --to 2
+  pillion cluster remove 3
 
 To form a set, start each node with its own node.id and addresses that the others can reach:
   pillion broker --cluster URL --set node.id=1 --listen HOST --set cluster.listener=HOST:9093
 The first node keeps its data, and the others start with empty data directories.
 
-These commands read the set's row in PostgreSQL, and connect to the members' cluster.listener.
-All but status also write to the row, to prove that the database is the members' and not a copy.
+These commands read the membership record in PostgreSQL, and connect to the members' cluster.listener.
+All but status also write to it, to prove that the database is the members' and not a copy.
 They take cluster.name and the TLS settings from --config, --set and PILLION_* variables.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -74,12 +74,12 @@ enum Command {
         #[command(flatten)]
         flags: Flags,
     },
-    /// Restore the set's row after PostgreSQL failed over or was restored, without waiting for lost members
+    /// Restore the membership record after PostgreSQL failed over or was restored, without waiting for lost members
     #[command(after_help = "\
 Examples:
   pillion cluster repair
 
-The set repairs its row by itself when that loses nothing. Use this command after the database was
+The set repairs the record by itself when that loses nothing. Use this command after the database was
 moved or recreated, or if the missing members are lost: records that only they have are lost too.")]
     Repair {
         /// Do not ask before records are lost
@@ -164,7 +164,7 @@ impl Arguments {
                 ReplicaSetCommand::Switchover { to: None } => {
                     (admin.status().await.ok().and_then(|status| status.leader), "another member")
                 }
-                _ => (node, "the replica set's row"),
+                _ => (node, "the membership record"),
             };
             let mut stdout = io::stdout().lock();
             match node {

@@ -28,7 +28,7 @@ const TOPICS_MAX: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion restore --config pillion.toml
+  pillion restore
   pillion restore s3://bucket/shop --data-dir /var/lib/pillion
   pillion restore /mnt/backups --data-dir rehearsal --at 2h
 

@@ -8,22 +8,22 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{sidecar, signals};
 
-/// Run the broker and the connector together, publishing an outbox or table changes
+/// Run the broker, the connectors and the subscriptions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion run --postgres postgresql://shop:secret@localhost/shop --auto-init
-  pillion run --postgres URL --capture tables --table public.customers --auto-init
-  pillion run --config pillion.toml --data-dir /var/lib/pillion --listen 0.0.0.0:9092
-  pillion run --postgres URL --listener DOCKER://0.0.0.0:9094=pillion:9094
-  pillion run --postgres URL --cluster URL --set node.id=2   see `pillion cluster --help`
+  pillion run                                  the project in this folder
+  pillion run --data-dir /var/lib/pillion
+  pillion run --listener DOCKER://0.0.0.0:9094=pillion:9094
+  pillion run --cluster URL --set node.id=2    see `pillion cluster --help`
+  pillion run --postgres URL --auto-init       without a project
 
 Once the broker is ready, its address is the first line on standard output. Ctrl-C and SIGTERM
-stop the connector, then the broker. For the database setup, see `pillion outbox init --help`, or
-`pillion cdc init --help` for captured tables. For listeners, see `pillion broker --help`.
+stop the connector, then the broker. Set up the databases with `pillion setup` first. For listeners,
+see `pillion broker --help`.
 
-A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
-instead, and the broker and the other connectors keep running. That is the default with --cluster.")]
+In a project or with --cluster, a connector that fails is retried while everything else keeps
+running (on.failure=pause). Otherwise, its error ends the process.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,

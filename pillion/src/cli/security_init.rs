@@ -144,6 +144,7 @@ fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String
     let [ca, users, server, java, librdkafka] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA].map(path);
     let (admin, bootstrap, hosts) = (setup.admin, shell_word(&setup.bootstrap), hosts.join(", "));
     let indented = |settings: String| settings.lines().map(|line| format!("  {line}\n")).collect::<String>();
+    let variables = indented(setup.variables());
     let (java_settings, librdkafka_settings) =
         (indented(setup.java("********")), indented(setup.librdkafka("********")));
     format!(
@@ -151,11 +152,10 @@ fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String
 Created a development CA ({ca}), a certificate for {hosts}, and the super user {admin}.
 The password of {admin} is in {users} and in the settings for Java and librdkafka.
 
-Start the broker:
+To secure a project, add these variables to its production environment:
+{variables}
+Or start only a broker:
   pillion broker --config {server}
-
-Or add the file to your own settings:
-  pillion run --config pillion.toml --config {server}
 
 Connect as {admin}, and add a user:
   pillion profile set secure --command-config {java}

@@ -18,7 +18,7 @@ use super::process::{self, Kind};
 use super::text::escaped;
 use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
 
-/// Print or run the SQL that sets up every database of a configuration
+/// Print or run the SQL that sets up the databases of the project
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -96,7 +96,10 @@ impl Arguments {
 
     /// Those with connectors come first, so that the role is created with the right to replicate.
     fn databases(&self) -> Result<(Vec<Database>, Copies)> {
-        ensure!(!self.configuration.config.is_empty(), "pass --config FILE; `pillion init` writes such a file");
+        ensure!(
+            !self.configuration.config.is_empty(),
+            "this folder has no project. Create one with `pillion init`, or pass --config FILE"
+        );
         let mut layers = self.configuration.command_layers(|_| {});
         layers.replace_databases(|it| Some(format!("postgresql://{}@{UNSET_HOST}/{}", it.unset?, it.name)));
         let has_backups = layers.value(config::BACKUP_URL).is_some_and(|url| !url.is_empty());

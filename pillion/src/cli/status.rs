@@ -38,10 +38,9 @@ use crate::signals;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion status                                   the local broker
+  pillion status   the local broker
   pillion status --watch
-  pillion status --postgres URL                    include a connector's replication slot
-  pillion status --config pillion.toml --json
+  pillion status --json
   pillion status -b kafka-1:9092 --all
 
 OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0

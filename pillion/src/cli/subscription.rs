@@ -19,13 +19,11 @@ pub(super) use status::Inspection;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion subscription init billing --postgres URL --apply
-  pillion run --postgres URL --set subscription.billing.topics=outbox.event.order
-  pillion subscription status --config pillion.toml
-  pillion subscription failing billing --postgres URL
+  pillion subscription status
+  pillion subscription failing billing
 
 A subscription runs in `pillion run`, `dev` or `cdc`. Your service takes its events with
-`SELECT * FROM received_events_take()`, in the transaction that handles them.")]
+`SELECT * FROM pillion.received_events_take()`, in the transaction that handles them.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,

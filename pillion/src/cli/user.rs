@@ -121,7 +121,8 @@ Examples:
   pillion user delete alice
   pillion user delete alice billing --if-exists
 
-Open connections, ACLs and quotas stay. `pillion acl revoke USER --all` ends a user's access at once.")]
+ACLs and quotas stay, and on Apache Kafka so do open connections.
+`pillion acl revoke USER --all` ends a user's access at once.")]
 struct Delete {
     /// User names
     #[arg(required = true, value_name = "USER", value_parser = name)]

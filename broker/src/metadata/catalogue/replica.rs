@@ -160,7 +160,7 @@ fn begin_epoch(
     let latest = counters.leader_epoch.max(store.log()?.latest_epoch());
     if epoch < latest {
         return Err(store.failed(io::Error::other(format!(
-            "it has records of leader epoch {latest}, but the replica set's row has epoch {epoch}. The row was restored \
+            "it has records of leader epoch {latest}, but the membership record has epoch {epoch}. The record was restored \
              or created again: run `pillion cluster repair`"
         ))));
     }

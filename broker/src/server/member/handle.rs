@@ -174,7 +174,7 @@ impl Membership for Shared {
         } else if view.role == Role::Joining || !local.has_seen_leader {
             Some(Unready::Loading("replica set's state, and waits for a leader"))
         } else if !view.has_reached_arbiter {
-            Some(Unready::Loading("replica set's row, and has not reached it in PostgreSQL"))
+            Some(Unready::Loading("membership record, and has not reached it in PostgreSQL"))
         } else if local.failure.is_some() || !is_in_sync || view.standing != Standing::Verified {
             Some(Unready::Loading("copy of the leader's logs, and is not in sync"))
         } else if !view.is_reachable {

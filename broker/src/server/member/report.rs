@@ -25,7 +25,7 @@ pub(super) fn changes(before: &View, view: &View) {
             | (ArbiterState::Unreachable(_), ArbiterState::Unreachable(_))
             | (ArbiterState::Repairing { .. }, ArbiterState::Repairing { .. }) => {}
             (_, ArbiterState::Repairing { missing }) if missing.is_empty() => {
-                tracing::info!("repairing the replica set's row in PostgreSQL, which may be out of date")
+                tracing::info!("repairing the membership record in PostgreSQL, which may be out of date")
             }
             (_, ArbiterState::Current | ArbiterState::Unread) => tracing::info!("{}", view.arbiter),
             (_, problem) => {

@@ -87,7 +87,7 @@ pub(super) async fn store(
         match tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?? {
             Ok(()) => break,
             Err(error) if !std::mem::replace(&mut has_warned, true) => {
-                tracing::error!(%error, "cannot store the replica set's row, so this member takes no part. Check the disk");
+                tracing::error!(%error, "cannot store the membership record, so this member takes no part. Check the disk");
             }
             Err(_) => {}
         }
@@ -121,7 +121,9 @@ fn verify(content: &[u8]) -> Option<(u32, &str)> {
 
 fn decode(content: &[u8]) -> io::Result<Loaded> {
     let Some((version, body)) = verify(content) else {
-        tracing::error!("{REPLICA_SET} is damaged, so this member reads the row from PostgreSQL again. Check the disk");
+        tracing::error!(
+            "{REPLICA_SET} is damaged, so this member reads the membership record from PostgreSQL again. Check the disk"
+        );
         return Ok(Loaded::Damaged);
     };
     // A parser's message could quote the secret.

@@ -83,9 +83,9 @@ pub(super) async fn post(arbiter: &dyn Arbiter, mut stored: ArbiterRow, ticket: 
         if arbiter.amend(stored, document).await? == SwapOutcome::Written {
             return Ok(());
         }
-        stored = arbiter.read().await?.row.ok_or_else(|| ArbiterError::new("the row was deleted"))?;
+        stored = arbiter.read().await?.row.ok_or_else(|| ArbiterError::new("the membership record was deleted"))?;
     }
-    Err(ArbiterError::new("the row keeps changing"))
+    Err(ArbiterError::new("the membership record keeps changing"))
 }
 
 fn tickets_in(row: &ArbiterRow) -> Vec<u64> {

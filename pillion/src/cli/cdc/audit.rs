@@ -23,9 +23,9 @@ const SHOWN_MAX: usize = 10;
 #[derive(Debug, Args)]
 #[command(mut_args = with_table_help, after_help = "\
 Examples:
-  pillion cdc audit --config pillion.toml
-  pillion cdc audit public.customers --config pillion.toml --json
-  pillion cdc audit --postgres URL --bootstrap H:9092 --capture tables --table public.customers --repair
+  pillion cdc audit
+  pillion cdc audit public.customers --json
+  pillion cdc audit --repair
 
 Use the connector's own settings, and keep the connector running. The exit code is 1 if a row is
 missing from its topic, is only in the topic, or has other values there. It is also 1 if a selected

@@ -16,9 +16,9 @@ use crate::cli::process::{self, Kind};
 #[derive(Debug, Args)]
 #[command(mut_args = with_table_help, after_help = "\
 Examples:
-  pillion cdc resync --config pillion.toml                 every table that is reported as stale
-  pillion cdc resync public.customers --postgres URL
-  pillion cdc resync public.customers --dismiss --postgres URL
+  pillion cdc resync   every table that is reported as stale
+  pillion cdc resync public.customers
+  pillion cdc resync public.customers --dismiss
 
 The request is written to the WAL, and the connector starts on it when it gets there, whatever
 resync.mode is. `pillion status` shows the progress, and `pillion cdc snapshot --stop` cancels it.")]

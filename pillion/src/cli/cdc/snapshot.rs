@@ -16,10 +16,10 @@ use crate::config::{self, Configuration, Parts};
 #[derive(Debug, Args)]
 #[command(mut_args = with_table_help, after_help = "\
 Examples:
-  pillion cdc snapshot public.customers --postgres URL
-  pillion cdc snapshot orders --from 1000 --to 1999 --config pillion.toml
-  pillion cdc snapshot order_lines --from 42 --to 42 --postgres URL     all lines of order 42
-  pillion cdc snapshot public.customers --stop --postgres URL
+  pillion cdc snapshot public.customers
+  pillion cdc snapshot orders --from 1000 --to 1999
+  pillion cdc snapshot order_lines --from 42 --to 42   all lines of order 42
+  pillion cdc snapshot public.customers --stop
 
 The request is written to the WAL, and the connector starts on it when it gets there. Changes are
 still published during the snapshot. `pillion status` and the connector's log show its progress.

@@ -22,9 +22,9 @@ const TABLE_CHANGE: &str = "a change of a captured table (capture=tables) cannot
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion dead-letter replay 0:17 --config pillion.toml
-  pillion dead-letter replay 0:17 --config pillion.toml --column 'payload={\"total\": 100}'
-  pillion dead-letter replay --all --postgres URL --bootstrap H:9092 --dry-run
+  pillion dead-letter replay 0:17
+  pillion dead-letter replay 0:17 --column 'payload={\"total\": 100}'
+  pillion dead-letter replay --all --dry-run
   pillion dead-letter replay 0:3 --topic dlq.jobs --to jobs.retry
 
 Repeating the command is safe, and completes an interrupted replay. An event arrives after newer

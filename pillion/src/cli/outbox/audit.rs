@@ -22,9 +22,9 @@ const SHOWN_MAX: usize = 10;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox audit --postgres URL --bootstrap H:9092
-  pillion outbox audit --config pillion.toml --since 2h --json
-  pillion outbox audit --config pillion.toml --repair
+  pillion outbox audit
+  pillion outbox audit --since 2h --json
+  pillion outbox audit --repair
 
 Compares the rows' ids with the committed records in their topics and the dead letters. Use the
 connector's own settings; the connector may keep running. The exit code is 1 if an event is

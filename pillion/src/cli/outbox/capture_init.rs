@@ -19,6 +19,8 @@ use crate::config::{CAPTURE, Parts};
 /// Print or run the SQL that creates the publication and replication slot for captured tables
 #[derive(Debug, Args)]
 #[command(mut_args = with_table_help, after_help = "\
+In a project, use `pillion setup` instead, which sets up all of its databases.
+
 Examples:
   pillion cdc init --postgres URL --table public.customers             print the SQL
   pillion cdc init --postgres URL --table public.customers --apply     run it

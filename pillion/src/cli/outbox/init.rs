@@ -31,6 +31,8 @@ pub(in crate::cli) const CHECK_SLOT: &str =
 /// Print or run the SQL that creates the outbox table, publication and replication slot
 #[derive(Debug, Args)]
 #[command(mut_arg("capture", |flag| flag.hide(true)), after_help = "\
+In a project, use `pillion setup` instead, which sets up all of its databases.
+
 Examples:
   pillion outbox init                                       print the SQL; needs no database
   pillion outbox init --table orders.outbox | psql URL      run it yourself

@@ -19,9 +19,9 @@ use crate::signals;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox prune --postgres URL --older-than 7d --dry-run     only count them
-  pillion outbox prune --postgres URL --older-than 7d
-  pillion outbox prune --config pillion.toml --older-than 7d --every 1h
+  pillion outbox prune --older-than 7d --dry-run   only count them
+  pillion outbox prune --older-than 7d
+  pillion outbox prune --older-than 7d --every 1h
 
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
 is deleted while the connector lags, or while configured brokers cannot be read. The rows of open

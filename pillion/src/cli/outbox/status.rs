@@ -18,8 +18,8 @@ use crate::cli::text::{row, size, without_library_terms, write_columns};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox status --postgres URL --bootstrap 127.0.0.1:9092
-  pillion outbox status --config pillion.toml --json
+  pillion outbox status
+  pillion outbox status --json
 
 The exit code is 1 if the slot is missing or invalidated. The lag in seconds is visible only to
 the connector's role and to members of pg_read_all_stats. With source.mode=polling, unpublished
@@ -65,7 +65,10 @@ impl Status {
                     None if health.polling.is_some() => {}
                     None => {
                         let command = if one.config.capture.is_enabled() { "cdc" } else { "outbox" };
-                        bail!("replication slot {} does not exist: run `pillion {command} init`", one.config.slot)
+                        bail!(
+                            "replication slot {} does not exist: run `pillion setup --apply` (without a project, `pillion {command} init`)",
+                            one.config.slot
+                        )
                     }
                     Some(slot) if slot.is_lost => {
                         bail!(

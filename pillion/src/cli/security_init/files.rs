@@ -66,8 +66,20 @@ impl Setup<'_> {
     }
 
     fn server(&self) -> String {
+        self.server_settings(&java_escaped(self.directory))
+    }
+
+    /// The broker's settings as assignments for a shell or for systemd.
+    pub(super) fn variables(&self) -> String {
+        let settings = self.server_settings(self.directory);
+        let assignment = |(key, value): (&str, &str)| {
+            format!("PILLION_{}={}\n", key.replace('.', "_").to_uppercase(), super::shell_word(value))
+        };
+        settings.lines().filter_map(|line| line.split_once('=')).map(assignment).collect()
+    }
+
+    fn server_settings(&self, directory: &str) -> String {
         let Self { listener, bootstrap, admin, .. } = self;
-        let directory = java_escaped(self.directory);
         format!(
             "\
 # Every client connects over TLS and logs in.

@@ -18,7 +18,7 @@ const LISTED_MAX: u32 = 1000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion subscription failing billing --config pillion.toml
+  pillion subscription failing billing
 
 BACKLOG is the number of later events with the same key, which wait for the failing one.")]
 pub(super) struct Failing {
@@ -35,8 +35,8 @@ pub(super) struct Failing {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion subscription retry billing --all --config pillion.toml
-  pillion subscription retry billing --key 42 --postgres URL")]
+  pillion subscription retry billing --all
+  pillion subscription retry billing --key 42")]
 pub(super) struct Retry {
     #[command(flatten)]
     events: EventFlags,
@@ -46,8 +46,8 @@ pub(super) struct Retry {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion subscription discard billing --seq 1207 --config pillion.toml
-  pillion subscription discard billing --key 42 --with-backlog --postgres URL
+  pillion subscription discard billing --seq 1207
+  pillion subscription discard billing --key 42 --with-backlog
 
 A discarded event is never handled. Its record stays in the topic, at the printed offset.")]
 pub(super) struct Discard {

@@ -17,6 +17,8 @@ use crate::config;
 /// Print or run the SQL that creates or updates a subscription's tables and functions
 #[derive(Debug, Args)]
 #[command(after_help = "\
+In a project, use `pillion setup` instead, which sets up all of its databases.
+
 Examples:
   pillion subscription init billing > V7__received_events.sql     needs no database
   pillion subscription init billing --postgres URL --apply

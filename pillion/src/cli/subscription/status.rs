@@ -21,8 +21,8 @@ const STALE_MS: u64 = 60_000;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion subscription status --config pillion.toml
-  pillion subscription status billing --postgres URL -b 127.0.0.1:9092 --json
+  pillion subscription status
+  pillion subscription status billing --json
 
 It reads the database and the cluster, so pillion need not run. The exit code is 1 if a
 subscription cannot deliver.")]

@@ -40,7 +40,7 @@ pub(super) static DATABASE: Table<()> = Table::new(|| vec![
     Row::checked("database.password", password("a password"), "", "the password of database.user"),
     Row::checked(DATABASE_NAME, text("a database"), "", "the database name, used with database.hostname"),
     Row::checked(AUTO_INIT, exact_boolean(), "false",
-        "whether to create the outbox table, publication and slot if they are missing; in production, use `pillion outbox init` instead"),
+        "whether to create the outbox table, publication and slot if they are missing; in production, use `pillion setup` instead"),
 ]);
 
 /// These go with `database.hostname`; `postgres.url` has libpq's parameters instead.
