@@ -8,6 +8,11 @@ directory=$(mktemp -d "${TMPDIR:-/tmp}/pillion-test.XXXXXX") || exit
 # Under root, PostgreSQL runs as another user.
 chmod 711 "$directory"
 
+# Unlike `pillion dev`, a broker would use the backups and the replica set of a project in the current folder.
+if [ "$2" = broker ]; then
+  export PILLION_CONFIG=/dev/null
+fi
+
 PILLION_LOG_FORMAT=${PILLION_LOG_FORMAT:-human} "$@" --data-dir "$directory" </dev/null &
 program=$!
 # The launcher sees the program's exit as the end of standard output.

@@ -77,3 +77,16 @@ def test_a_start_is_bounded(tmp_path):
     os.mkfifo(tmp_path / "never-written.toml")
     with pytest.raises(pillion.PillionError, match="did not start within"):
         pillion.Broker(args=["--config", str(tmp_path / "never-written.toml")], timeout=0.5)
+
+
+def test_only_a_broker_with_postgres_uses_the_project_in_the_current_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("BACKUP_URL", str(tmp_path / "backups"))
+    subprocess.run([pillion.executable(), "init"], check=True)
+    file = tmp_path / "pillion.toml"
+    file.write_text(file.read_text().replace("# backup =", "backup ="))
+    with pillion.Broker():
+        pass
+    with pillion.Broker(postgres=True) as broker:
+        subprocess.run(["psql", broker.postgres_url, "-c", "TABLE pillion.outbox"], check=True)
+    assert not (tmp_path / "backups").exists()

@@ -43,7 +43,8 @@ def executable() -> Path:
 class Broker:
     """A running broker on a free port of 127.0.0.1. It stops with `stop`, a `with` block, or this process.
 
-    With `postgres`, it runs `pillion dev`, which adds a PostgreSQL server and publishes its table `outbox`.
+    With `postgres`, it runs `pillion dev`, which adds a PostgreSQL server and publishes its outbox. That is
+    `pillion.outbox` if the current folder has a project, and otherwise `outbox`.
     `settings` are those of `pillion config keys`, and `args` are further flags. `timeout` bounds the start, in seconds.
     """
 

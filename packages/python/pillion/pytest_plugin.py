@@ -23,7 +23,7 @@ def pillion_broker(pillion_settings: dict[str, object]) -> Iterator[Broker]:
 
 @pytest.fixture
 def pillion_outbox(pillion_settings: dict[str, object]) -> Iterator[Broker]:
-    """A broker at `.bootstrap_servers` that publishes the table `outbox` of a new PostgreSQL at `.postgres_url`."""
+    """A broker at `.bootstrap_servers` that publishes the outbox of a new PostgreSQL at `.postgres_url`."""
     yield from _run(Broker(postgres=True, settings=pillion_settings))
 
 
