@@ -107,10 +107,11 @@ test-upgrade: ## Start this build on the data directories, databases and replica
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- releases
 
-test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PILLION=program
+test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from 0.3.0's project, PILLION=program
 	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
-	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY))
+	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY)) \
+		$(if $(filter-out 0 no false,$(PROJECT)),--project)
 
 ##@ Longer tests of the broker
 .PHONY: simulate simulate-commits simulate-replicas replica-faults soak fuzz test-portable test-s3

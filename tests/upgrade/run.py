@@ -1,6 +1,8 @@
 """Replaces an earlier release with this build under load, on one node and on a replica set, and takes no other step.
 
 The configuration file and the restricted database roles are those that the earlier release, 0.2.0 or later, set up.
+With --project, they come from its `pillion init` and `pillion setup`, and the line of the newer defaults is then added,
+removed and added again under the same load.
 """
 
 import argparse
@@ -9,35 +11,36 @@ import os
 import sys
 import time
 import urllib.request
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path += [str(Path(__file__).resolve().parent.parent / name) for name in ("peers", "outgrow")]
 
+from confluent_kafka import Consumer, Producer, TopicPartition
 from harness import Failed, Postgres, Program, free_ports, pillion_broker, run, scratch_folder, wait_for
 from service import FAILING_KEY, TOPICS, Event, Service, compare
 
 SETTINGS = """\
-postgres.url = "{url}"
-schedule.table = "scheduled_events"
-on.error = "dead-letter"
-on.failure = "pause"
 backup.url = "{folder}/backups"
 backup.interval.ms = 5000
 num.partitions = 2
 offsets.topic.num.partitions = 2
 transaction.state.log.num.partitions = 2
 log.min.free.bytes = 0
-{more}
+"""
+WITHOUT_PROJECT = """\
+postgres.url = "{url}"
+schedule.table = "scheduled_events"
+on.error = "dead-letter"
+on.failure = "pause"
 [subscription.billing]
 topics = {topics}
 """
-# Only the replica set prunes, so that both kinds of dead-letter topic are upgraded: with and without a retention.
+NEWER_DEFAULTS = 'defaults = "0.4"\n'
 REPLICA_SET = """\
 cluster.postgres = "{url}"
-outbox.retention.ms = 604800000
 # A busy machine must not cause elections.
 cluster.session.timeout.ms = 10000
 replica.lag.time.max.ms = 10000
@@ -86,12 +89,21 @@ class Node:
 class Upgrade:
     """Sets up the earlier release, and starts it with the service."""
 
-    def __init__(self, before: str, size: int, folder: Path, processes: ExitStack) -> None:
+    def __init__(self, before: str, size: int, is_project: bool, folder: Path, processes: ExitStack) -> None:
         self.folder, self.postgres = folder, Postgres(folder)
         processes.callback(self.postgres.stop)
         ports = free_ports(3 * size)
         self.nodes = [Node(folder, number + 1, ports[number::size], size > 1) for number in range(size)]
-        self._set_up(before)
+        self.file = folder / "pillion.toml"
+        self.postgres.query("DROP TABLE outbox; CREATE ROLE worker LOGIN")
+        settings = SETTINGS.format(folder=folder)
+        if size > 1:
+            settings += REPLICA_SET.format(url=self._url("relay"))
+        if is_project:
+            self._set_up_project(before, settings)
+        else:
+            self._set_up(before, settings)
+        self.postgres.query("ALTER TABLE outbox ALTER id SET DEFAULT gen_random_uuid()")
         for node in self.nodes:
             node.start(before)
             processes.callback(lambda node=node: node.process.kill())
@@ -106,16 +118,27 @@ class Upgrade:
     def _url(self, role: str) -> str:
         return self.postgres.url.replace("postgres@", f"{role}@")
 
-    def _set_up(self, before: str) -> None:
-        url, is_set = self._url("relay"), len(self.nodes) > 1
-        more = REPLICA_SET.format(url=url) if is_set else ""
-        settings = SETTINGS.format(url=url, folder=self.folder, more=more, topics=json.dumps(TOPICS))
-        (self.folder / "pillion.toml").write_text(settings)
-        self.postgres.query("DROP TABLE outbox; CREATE ROLE worker LOGIN")
+    def _set_up_project(self, before: str, settings: str) -> None:
+        run([before, "init", "billing", f"--config={self.file}"])
+        self.file.write_text(settings + self.file.read_text())
+        setup = [before, "setup", *self.nodes[0].flags, "--role=relay", "--worker-role=worker", "--apply"]
+        if len(self.nodes) > 1:
+            setup.append(f"--set=cluster.postgres={self.postgres.url}")
+        run(setup, {"BILLING_DATABASE_URL": self.postgres.url})
+        os.environ["BILLING_DATABASE_URL"] = self._url("relay")
+        # The service names its tables without a schema.
+        for role in ("postgres", "worker"):
+            self.postgres.query(f"ALTER ROLE {role} SET search_path = public, pillion")
+
+    def _set_up(self, before: str, settings: str) -> None:
+        is_set = len(self.nodes) > 1
+        # Only the replica set prunes, so that dead-letter topics are upgraded with and without a retention.
+        if is_set:
+            settings += "outbox.retention.ms = 604800000\n"
+        self.file.write_text(settings + WITHOUT_PROJECT.format(url=self._url("relay"), topics=json.dumps(TOPICS)))
         for line in ("outbox init --scheduled", "subscription init billing --worker-role=worker"):
             flags = [*self.nodes[0].flags, f"--postgres={self.postgres.url}", "--role=relay", "--apply"]
             run([before, *line.split(), *flags])
-        self.postgres.query("ALTER TABLE outbox ALTER id SET DEFAULT gen_random_uuid()")
         if is_set:
             self.postgres.query("GRANT CREATE ON SCHEMA public TO relay")
 
@@ -163,6 +186,22 @@ class Upgrade:
             node.wait_until_ready()
             self.wait_for_traffic()
         self.replaced_ms = time.time() * 1000
+
+    def switch_defaults(self, program: str, are_newer: bool) -> None:
+        original = self.file.read_text().removeprefix(NEWER_DEFAULTS)
+        self.file.write_text(NEWER_DEFAULTS + original if are_newer else original)
+        self.replace(program)
+        self.check_defaults(are_newer)
+        self.check_problems()
+
+    def check_defaults(self, are_newer: bool) -> None:
+        """The original defaults show aborted records and copy the slot for backups. The newer ones do neither."""
+        leader = self.leader()
+        if shows_aborted_record(leader.address) == are_newer:
+            raise Failed(f"the broker {'shows' if are_newer else 'hides'} an aborted record")
+        copies = "SELECT 1 FROM pg_replication_slots WHERE slot_name LIKE '%backup%'"
+        wait_for("backups to follow the defaults", lambda: bool(self.postgres.query(copies)) != are_newer, pause=1)
+        print(f"  the {'newer' if are_newer else 'original'} defaults apply", flush=True)
 
     def _wait_for_writes(self) -> None:
         [[count]] = self.postgres.query("SELECT count(*) FROM outbox")
@@ -220,6 +259,21 @@ class Upgrade:
         print(f"  backups continue, and one from before the upgrade restores {len(restored)} events")
 
 
+def shows_aborted_record(address: str) -> bool:
+    topic = f"aborted-{time.time_ns()}"
+    producer = Producer({"bootstrap.servers": address, "transactional.id": topic})
+    producer.init_transactions(60)
+    for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce(topic, value, partition=0)
+        producer.flush(60)
+        end(60)
+    settings = {"bootstrap.servers": address, "group.id": topic, "enable.auto.commit": False}
+    with closing(Consumer(settings | {"isolation.level": "read_uncommitted"})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        return {b"aborted": True, b"committed": False}[consumer.poll(60).value()]
+
+
 def header(record: dict[str, Any], name: str) -> str:
     return next(one["value"] for one in record["headers"] if one["key"] == name)
 
@@ -230,14 +284,19 @@ def main() -> None:
     parser.add_argument("pillion", type=os.path.abspath, help="the program")
     parser.add_argument("--before", type=os.path.abspath, required=True, help="the earlier release's program")
     parser.add_argument("--only", choices=sizes)
+    parser.add_argument("--project", action="store_true", help="start from the project of release 0.3.0")
     options = parser.parse_args()
     for name in [options.only] if options.only else sizes:
         print(f"{name}:", flush=True)
         with scratch_folder() as folder, ExitStack() as processes:
-            upgrade = Upgrade(options.before, sizes[name], folder, processes)
+            upgrade = Upgrade(options.before, sizes[name], options.project, folder, processes)
             upgrade.prepare()
             upgrade.replace(options.pillion)
             upgrade.check_problems()
+            if options.project:
+                upgrade.check_defaults(are_newer=False)
+                for are_newer in (True, False, True):
+                    upgrade.switch_defaults(options.pillion, are_newer)
             upgrade.check_letter()
             upgrade.check_events()
             upgrade.check_backups()
