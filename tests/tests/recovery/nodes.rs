@@ -3,7 +3,8 @@
 //! nodes/VERSION.tar.gz holds the directory of a node that was killed, its settings, its backups, a restored directory, and
 //! the SQL that recreates its database. It has an outbox with scheduled events, a polled outbox, enough captured tables for
 //! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. Since 0.3.0, the
-//! node was restored once, and has a recovery horizon, an accepted gap and a loss. `write_node.py` writes it.
+//! node was restored once, and has a recovery horizon, an accepted gap and a loss. Since 0.4.0, it has the newer defaults,
+//! conditional commits and the group of a stopped service. `write_node.py` writes it.
 
 use std::fs;
 use std::path::Path;
@@ -158,6 +159,9 @@ impl Node {
         if self.has_had_accidents() {
             self.losses_are_listed(broker).await?;
         }
+        if self.files.path().join("data/watched-0").exists() {
+            stopped_service_is_reported(broker).await?;
+        }
         self.tables_continue(broker).await.context("captured tables")?;
         self.subscription_continues(broker).await.context("the subscription")?;
         self.execute("INSERT INTO polled (payload) VALUES ('3')").await?;
@@ -201,6 +205,16 @@ impl Node {
     async fn execute(&self, statements: &str) -> Result<()> {
         Ok(self.postgres.connect_to("shop").await?.batch_execute(statements).await?)
     }
+}
+
+/// A group without members is reported only if the catalogue says that it belongs to a service.
+async fn stopped_service_is_reported(broker: &Running) -> Result<()> {
+    let is_its_problem = |it: &Value| it["code"] == "group-stalled" && it.to_string().contains("stopped-service");
+    wait_for("the problem of the stopped service", || async {
+        let overview = broker.get("/api/overview").await?.body;
+        Ok(overview["problems"].as_array().into_iter().flatten().any(is_its_problem).then_some(()))
+    })
+    .await
 }
 
 /// Waits until a topic's last value contains `text`, and returns all values.

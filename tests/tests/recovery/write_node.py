@@ -16,6 +16,8 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
 from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
 SETTINGS = r"""
+defaults = "0.4"
+ui.stuck.time.ms = 1000
 log.dirs = "data"
 backup.url = "backups"
 offsets.topic.num.partitions = 1
@@ -195,6 +197,20 @@ def survive_accidents(node: Node) -> Program:
     return process
 
 
+def is_stored(folder: str, text: bytes) -> bool:
+    return any(text in path.read_bytes() for path in Path("data").glob(f"{folder}/*.log"))
+
+
+def leave_a_stopped_service(node: Node) -> None:
+    """The catalogue remembers that this group belongs to a service, so a record that waits for it is a problem."""
+    node.client("topic create watched")
+    node.client("produce watched", "1\n")
+    consume = [node.program, "consume", "watched", "--group=stopped-service", f"--bootstrap=127.0.0.1:{node.port}"]
+    with Program("the consumer", consume, Path.cwd().parent / "consumer.log"):
+        wait_for("the service's group", lambda: is_stored("__pillion_catalogue-0", b"service-group/stopped-service"))
+    node.client("produce watched", "2\n")
+
+
 def fill(node: Node) -> None:
     node.postgres.query("INSERT INTO t0 VALUES (1, 1); INSERT INTO t279 VALUES (1, 1)")
     for topic in ("outbox.event.poll --count 2", "pillion.public.t0 --count 1", "pillion.public.t279 --count 1"):
@@ -251,8 +267,11 @@ def write(program: str, folder: Path, processes: ExitStack) -> None:
     node = Node(program, *free_ports(2), postgres, processes)
     create_schema(node)
     process = survive_accidents(node)
+    leave_a_stopped_service(node)
     fill(node)
     process.kill()
+    if "pillion.format=4" not in Path("data/meta.properties").read_text():
+        raise Failed("the node has made no conditional commit")
     dump(postgres)
 
 
