@@ -89,7 +89,7 @@ func placeOrder(ctx context.Context, pool *pgxpool.Pool, orderID int64, inStock 
 			return err
 		}
 		_, err := tx.Exec(ctx,
-			`INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+			`INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
 			 VALUES ($1, $2, $3, $4, $5, $6)`,
 			eventID.String(), "order", strconv.FormatInt(orderID, 10), "OrderPlaced",
 			map[string]any{"order": orderID, "total": 100}, traceContext(ctx))

@@ -38,7 +38,7 @@ function placeOrder(pool, orderId, inStock) {
     await client.query("INSERT INTO orders (id, state) VALUES ($1, 'PLACED')", [orderId]);
     const eventId = randomUUID();
     await client.query(
-      `INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+      `INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
        VALUES ($1, $2, $3, $4, $5, $6)`,
       [eventId, "order", String(orderId), "OrderPlaced", { order: orderId, total: 100 }, traceContext()],
     );

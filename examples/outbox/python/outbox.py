@@ -37,7 +37,7 @@ def place_order(connection, order_id, in_stock):
         connection.execute("INSERT INTO orders (id, state) VALUES (%s, 'PLACED')", [order_id])
         event_id = uuid.uuid4()
         connection.execute(
-            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)"
+            "INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)"
             " VALUES (%s, %s, %s, %s, %s, %s)",
             [event_id, "order", str(order_id), "OrderPlaced", Jsonb({"order": order_id, "total": 100}), trace_context()])
         if not in_stock:

@@ -1,3 +1,3 @@
 -- region: drop
-DROP TABLE outbox_2026_11;
+DROP TABLE pillion.outbox_2026_11;
 -- endregion

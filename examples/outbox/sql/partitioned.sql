@@ -1,5 +1,6 @@
 -- region: table
-CREATE TABLE outbox (
+CREATE SCHEMA IF NOT EXISTS pillion;
+CREATE TABLE pillion.outbox (
     id                 uuid         NOT NULL,
     aggregatetype      varchar(255) NOT NULL,
     aggregateid        varchar(255) NOT NULL,
@@ -9,6 +10,6 @@ CREATE TABLE outbox (
     created_at         timestamptz  NOT NULL DEFAULT clock_timestamp(),
     PRIMARY KEY (id, created_at)
 ) PARTITION BY RANGE (created_at);
-CREATE TABLE outbox_2026_11 PARTITION OF outbox FOR VALUES FROM ('2026-11-01') TO ('2026-12-01');
-CREATE TABLE outbox_later PARTITION OF outbox DEFAULT; -- so that no insert fails for want of a partition
+CREATE TABLE pillion.outbox_2026_11 PARTITION OF pillion.outbox FOR VALUES FROM ('2026-11-01') TO ('2026-12-01');
+CREATE TABLE pillion.outbox_later PARTITION OF pillion.outbox DEFAULT; -- so that no insert fails for want of a partition
 -- endregion

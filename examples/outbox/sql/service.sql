@@ -1,4 +1,4 @@
--- The tables of the two services in the examples; the outbox itself is made by `pillion outbox init` or `--auto-init`.
+-- The tables of the two services in the examples. `pillion dev` or `pillion setup` creates the outbox.
 
 CREATE TABLE orders (id bigint PRIMARY KEY, state text NOT NULL);
 CREATE TABLE payments (order_id bigint NOT NULL); -- no key: a payment taken twice would show

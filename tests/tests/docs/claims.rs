@@ -159,6 +159,21 @@ async fn status_names_only_the_restore_that_an_empty_node_waits_for() -> anyhow:
 }
 
 #[test]
+fn the_manual_teaches_only_the_generated_project() {
+    // These pages are generated, or are about other programs' files and about running without a project.
+    let exempt = ["configuration", "flags", "debezium", "kafka", "without-a-project"];
+    let other_ways =
+        ["--config pillion", "--auto-init", "--postgres ", "outbox init --apply", "cdc init --apply", "INTO outbox"];
+    for page in crate::pages() {
+        if !exempt.iter().any(|name| page == format!("docs/{name}.md")) {
+            let text = read(&page);
+            let found = other_ways.iter().find(|words| text.contains(**words));
+            assert_eq!(found, None, "{page} describes a way that belongs in docs/without-a-project.md");
+        }
+    }
+}
+
+#[test]
 fn make_help_lists_every_target() {
     let output = std::process::Command::new("make").arg("help").current_dir(root()).output().unwrap();
     let help = String::from_utf8(output.stdout).unwrap();

@@ -64,7 +64,7 @@ page_tests! {
     readme backups clients commands comparison configuration connector debezium deployment failover flags getting_started
     hosting installation kafka limits metrics monitoring operations outbox performance postgres project queues
     replica_sets saga spring scheduled_events security storage subscriptions tables tested testing timeline tracing
-    troubleshooting
+    troubleshooting own_outbox services without_a_project
 }
 
 fn path_of(test: &str) -> String {
@@ -190,4 +190,10 @@ fn a_command_that_is_neither_run_nor_marked_is_found() {
     assert_eq!(script.content, Content::Script("docker ps".to_owned(), Way::NotRun("needs docker".to_owned())));
     let commands = vec![("a \\\n  b".to_owned(), vec!["c".to_owned()])];
     assert_eq!(session.content, Content::Session(commands, Way::ToTheEnd(0)));
+}
+
+#[test]
+fn a_block_in_a_numbered_list_runs_without_its_indentation() {
+    let parts = page::parts("1. Start it.\n\n   <!-- run: goes on -->\n   ```sh\n   a \\\n     b\n   ```\n").unwrap();
+    assert_eq!(parts[0].content, Content::Script("a \\\n  b".to_owned(), Way::GoesOn));
 }

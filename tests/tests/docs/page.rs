@@ -93,10 +93,14 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn line(&mut self, number: usize, line: &str) {
-        if line.starts_with("<!--") {
-            self.comment_at(number, line);
+        // Blocks and their comments may be indented, as part of a numbered list.
+        let indentation = &line[..line.len() - line.trim_start().len()];
+        if line.trim_start().starts_with("<!--") {
+            self.comment_at(number, line.trim_start());
         } else if let Some(language) = line.trim_start().strip_prefix("```") {
             let code = self.take_while(|line| !line.trim_start().starts_with("```"));
+            let code =
+                Vec::from_iter(code.iter().map(|line| line.strip_prefix(indentation).unwrap_or(line).to_owned()));
             self.lines.pop_front();
             self.fence(number, language.trim(), &code);
         } else if line.starts_with('|') && self.comment.as_ref().is_some_and(|(_, text)| text.starts_with("run: table"))
@@ -144,6 +148,8 @@ impl Reader<'_> {
             self.push(number, Content::Hidden(script.to_owned()));
         } else if let Some((name, script)) = inner.strip_prefix("serve").and_then(|rest| rest.split_once('\n')) {
             self.push(number, Content::Serve(name.trim().to_owned(), script.to_owned()));
+        } else if inner == "project" {
+            self.push(number, Content::Hidden(include_str!("project.sh").to_owned()));
         } else if inner == "stop" {
             self.push(number, Content::Stop);
         } else if inner.starts_with("run: ") || inner.starts_with("not run: ") {

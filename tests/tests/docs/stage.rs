@@ -107,6 +107,8 @@ impl Stage {
         command.args(&words[1..]).env("PATH", std::env::join_paths(paths)?).current_dir(self.folder.path());
         command.env("PILLION_LISTENERS", "PLAINTEXT://127.0.0.1:0").env("PILLION_UI_LISTEN", "127.0.0.1:0");
         command.env("XDG_CONFIG_HOME", self.folder.path());
+        // Each block gets a new shell, so a fixture puts the state of the reader's shell into this file.
+        command.env("BASH_ENV", self.folder.path().join(".shell"));
         if let Some(broker) = self.usual_broker() {
             command.env("PILLION_BOOTSTRAP", broker);
         }

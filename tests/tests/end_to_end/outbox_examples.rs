@@ -32,6 +32,8 @@ struct Shop {
     postgres: Server,
     database: Client,
     pillion: Running,
+    outbox: &'static str,
+    _project: tempfile::TempDir,
 }
 
 impl Shop {
@@ -42,16 +44,23 @@ impl Shop {
         for file in before {
             run_sql(&database, file).await?;
         }
-        Self::beside(postgres).await
+        Self::beside(postgres, "pillion.outbox").await
     }
 
-    async fn beside(postgres: Server) -> Result<Self> {
+    async fn beside(postgres: Server, outbox: &'static str) -> Result<Self> {
         let database = postgres.connect().await?;
-        let pillion = Pillion::server("run --auto-init --set num.partitions=3 --postgres").arg(postgres.url());
+        let project = tempfile::tempdir()?;
+        Pillion::new("init").current_dir(&project).succeed().await?;
+        let in_project = |command: Pillion| {
+            let table = format!("--set=connector.app.table.include.list={outbox}");
+            command.arg(table).current_dir(&project).envs([("DATABASE_URL", postgres.url())])
+        };
+        in_project(Pillion::new("setup --apply")).succeed().await?;
+        let pillion = in_project(Pillion::server("run --set num.partitions=3"));
         // Otherwise the Java and Node.js consumers would create the topic that they should wait for.
         let pillion = pillion.set(["auto.create.topics.enable=false", NULLABLE_HEADER]).start().await?;
         until_streaming(&database, 1).await?;
-        Ok(Self { postgres, database, pillion })
+        Ok(Self { postgres, database, pillion, outbox, _project: project })
     }
 
     fn broker(&self) -> &str {
@@ -62,7 +71,7 @@ impl Shop {
     async fn published(&self, marker: &str) -> Result<Vec<Consumed>> {
         // Twice: partitions show a transaction one after the other, but all of them before the next transaction.
         for marker in [marker, &format!("{marker}-again")] {
-            Rows::of("marker").key(marker).insert(&self.database).await?;
+            Rows::of("marker").key(marker).table(self.outbox).insert(&self.database).await?;
             let markers = group_member(self.broker(), marker, &["outbox.event.marker"])?;
             read_until(&markers, |records| records.iter().any(|record| record.key.as_deref() == Some(marker)))
                 .await
@@ -147,7 +156,7 @@ async fn check(words: &[String], is_traced: bool) -> Result<()> {
     let expected: Vec<Line> = written.iter().map(|&[id, traceparent, _]| (id.into(), traceparent.into())).collect();
     assert_eq!(arrived, expected, "the committed events, each once, with the writer's span");
 
-    Rows::of("order").key(0).insert(&shop.database).await?;
+    Rows::of("order").key(0).table(shop.outbox).insert(&shop.database).await?;
     let handled = consumer.await?;
     let handled = fields(&handled);
     assert_eq!(handled.len(), COMMITTED + 1);
@@ -178,7 +187,7 @@ async fn check_model(kind: &str, script: &str, reset: &str) -> Result<()> {
     shell(". ./migrate.sh").await?;
     let migrated: String = postgres.connect().await?.query_one(COLUMNS, &[&"outbox"]).await?.get(0);
 
-    let shop = Shop::beside(postgres).await?;
+    let shop = Shop::beside(postgres, "public.outbox").await?;
     let id = shell(script).await?;
     let published = shop.published("written").await?;
     let [record] = &published[..] else { bail!("{} events were published", published.len()) };
@@ -265,7 +274,7 @@ async fn a_partitioned_outbox_is_published_and_its_old_partitions_dropped() -> R
     let shop = Shop::open(&["service.sql", "partitioned.sql"]).await?;
     run_sql(&shop.database, "write.sql").await?;
     let back_then =
-        "INSERT INTO outbox VALUES (gen_random_uuid(), 'order', '1', 'OrderPlaced', '{}', NULL, '2026-11-15')";
+        "INSERT INTO pillion.outbox VALUES (gen_random_uuid(), 'order', '1', 'OrderPlaced', '{}', NULL, '2026-11-15')";
     shop.database.execute(back_then, &[]).await?;
     assert_eq!(shop.published("written").await?.len(), 2);
     run_sql(&shop.database, "drop.sql").await?;
@@ -300,8 +309,8 @@ async fn an_outbox_in_java_with_spring_skips_no_event_while_the_database_fails()
         "CREATE SEQUENCE attempts; ALTER TABLE payments ADD CHECK (nextval('attempts') > 10) NOT VALID";
     let (words, shop) = (built("java-spring").await?, Shop::open(&["service.sql"]).await?);
     shop.database.batch_execute(FAIL_TEN_TIMES).await?;
-    Rows::of("order").key(1).insert(&shop.database).await?;
-    Rows::of("order").key(2).insert(&shop.database).await?;
+    Rows::of("order").key(1).table(shop.outbox).insert(&shop.database).await?;
+    Rows::of("order").key(2).table(shop.outbox).insert(&shop.database).await?;
     assert_eq!(shop.published("written").await?.len(), 2);
     run(&words, &["read", &shop.postgres.url(), shop.broker(), "first", "2"]).await?;
     assert_eq!(shop.count("payments").await?, 2);

@@ -10,14 +10,13 @@ use pillion_tests::writers::{self, Writers};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const OPEN: &str = "--config pillion.toml";
-const BOTH: &str = "--config pillion.toml --config ../secure/server.properties --config transition.toml";
 const PASSWORD: &str = "billing-secret";
 
 struct Node {
     open: HeldPort,
     secured: HeldPort,
     peer: HeldPort,
+    variables: Vec<(String, String)>,
     running: Option<Running>,
 }
 
@@ -30,14 +29,21 @@ struct Deployment {
 
 impl Deployment {
     async fn start(size: usize) -> Result<Self> {
-        let node =
-            |_| Ok(Node { open: HeldPort::any()?, secured: HeldPort::any()?, peer: HeldPort::any()?, running: None });
+        let node = |_| {
+            Ok(Node {
+                open: HeldPort::any()?,
+                secured: HeldPort::any()?,
+                peer: HeldPort::any()?,
+                variables: Vec::new(),
+                running: None,
+            })
+        };
         let nodes = (0..size).map(node).collect::<Result<_>>()?;
         let mut this = Self { home: tempfile::tempdir()?, postgres: Server::start().await?, nodes };
         for id in 0..size {
             let (node, url) = (&this.nodes[id], this.postgres.url());
             let mut settings = format!(
-                "node.id = {id}\nlisteners = '{}'\npostgres.url = '{url}'\nauto.init = true\nui.listen = '127.0.0.1:0'\n\
+                "defaults = '0.4'\nnode.id = {id}\nlisteners = '{}'\npostgres.url = '{url}'\nauto.init = true\nui.listen = '127.0.0.1:0'\n\
                  log.min.free.bytes = 0\n",
                 node.open.address()
             );
@@ -50,7 +56,7 @@ impl Deployment {
             }
             std::fs::create_dir(this.home.path().join(id.to_string()))?;
             this.write(id, "pillion.toml", &settings)?;
-            this.restart(id, OPEN).await?;
+            this.restart(id).await?;
         }
         Ok(this)
     }
@@ -59,19 +65,30 @@ impl Deployment {
         Ok(std::fs::write(self.home.path().join(format!("{id}/{name}")), text)?)
     }
 
-    /// Writes each node's `transition.toml` as the page shows it in that step.
-    fn write_transition(&self, step: usize) -> Result<()> {
-        let section = include_str!("../../../docs/security.md").split("## Secure a running broker").nth(1);
-        let block = section.and_then(|text| text.split("```toml").nth(step)?.split("```").next());
-        for (id, node) in self.nodes.iter().enumerate() {
-            let mut text = block.context("the page lacks the file")?.to_owned();
+    /// Gives each node the `PILLION_*` assignments in a text.
+    fn set_variables(&mut self, text: &str) {
+        for node in &mut self.nodes {
+            let mut text = text.replace('\'', "");
             for host in ["0.0.0.0", "broker.internal"] {
                 text = text.replace(&format!("{host}:9092"), &node.open.address().to_string());
                 text = text.replace(&format!("{host}:9094"), &node.secured.address().to_string());
             }
-            self.write(id, "transition.toml", &text)?;
+            let assignments = text.lines().filter_map(|line| line.trim().split_once('='));
+            let settings = assignments.filter(|(name, _)| name.starts_with("PILLION_"));
+            node.variables.extend(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
         }
+    }
+
+    /// Sets the variables of the page's first or second block.
+    fn follow_page(&mut self, block: usize) -> Result<()> {
+        let section = include_str!("../../../docs/security.md").split("## Secure a running broker").nth(1);
+        let text = section.and_then(|text| text.split("```ini").nth(block)?.split("```").next());
+        self.set_variables(text.context("the page lacks the variables")?);
         Ok(())
+    }
+
+    fn on_node(&self, id: usize, line: &str) -> Pillion {
+        self.command(line).current_dir(self.home.path().join(id.to_string())).envs(self.nodes[id].variables.clone())
     }
 
     fn command(&self, line: &str) -> Pillion {
@@ -83,11 +100,11 @@ impl Deployment {
         self.command(&format!("{line} --profile secure --retry -b {}", self.nodes[id].secured.address()))
     }
 
-    async fn restart(&mut self, id: usize, flags: &str) -> Result<()> {
+    async fn restart(&mut self, id: usize) -> Result<()> {
         if let Some(mut running) = self.nodes[id].running.take() {
             running.terminate().await?;
         }
-        let run = self.command(&format!("run {flags}")).current_dir(self.home.path().join(id.to_string()));
+        let run = self.on_node(id, "run");
         self.nodes[id].running.insert(run.start().await?).until_ready().await?;
         self.leader().await.map(drop)
     }
@@ -127,11 +144,12 @@ impl Deployment {
         let (mut reader, database) = (Reader::of(&addresses.join(","), 1)?, self.postgres.connect().await?);
         let writers = Writers::start(&self.postgres.url(), 1, Duration::from_millis(50));
 
-        self.command("security init secure").succeed().await?;
+        let printed = self.command("security init secure").succeed().await?;
+        self.set_variables(&printed);
         self.command("profile set secure --command-config secure/client.properties").succeed().await?;
-        self.write_transition(1)?;
+        self.follow_page(1)?;
         for id in self.restart_order().await? {
-            self.restart(id, BOTH).await?;
+            self.restart(id).await?;
             // The leader may not have the users file yet.
             wait_for("the login of admin", || async { Ok(self.secured(id, "topic list").succeed().await.ok()) })
                 .await?;
@@ -148,14 +166,14 @@ impl Deployment {
         ensure!(breaches.is_empty(), "{breaches:?}");
         drop(reader);
 
-        self.write_transition(2)?;
+        self.follow_page(2)?;
         for id in self.restart_order().await? {
-            self.restart(id, BOTH).await?;
+            self.restart(id).await?;
             self.billing_reads(self.leader().await?, &writers).await?;
         }
         for (id, node) in self.nodes.iter().enumerate() {
             self.command(&format!("topic list -b {}", node.open.address())).fail().await?;
-            let settings = self.command(&format!("config {BOTH}")).current_dir(self.home.path().join(id.to_string()));
+            let settings = self.on_node(id, "config");
             ensure!(!settings.succeed().await?.contains("ANONYMOUS"));
         }
         writers.stop().await.map(drop)
@@ -182,10 +200,11 @@ async fn a_replica_set_is_secured_member_by_member_without_losing_a_client() -> 
 async fn an_edit_of_a_followers_users_file_takes_effect() -> Result<()> {
     let mut set = Deployment::start(2).await?;
     let follower = set.restart_order().await?[0];
-    set.command("security init secure").succeed().await?;
+    let printed = set.command("security init secure").succeed().await?;
+    set.set_variables(&printed);
     set.command("profile set secure --command-config secure/client.properties").succeed().await?;
-    set.write_transition(1)?;
-    set.restart(follower, BOTH).await?;
+    set.follow_page(1)?;
+    set.restart(follower).await?;
     wait_for("the login of admin", || async { Ok(set.secured(follower, "topic list").succeed().await.ok()) }).await?;
 
     std::fs::write(set.home.path().join("secure/users.txt"), "admin=rotated\nnew=password\n")?;

@@ -71,16 +71,17 @@ fn complaint(document: &str, block: &Block, read: impl Fn(&str) -> Option<String
 #[test]
 fn every_block_of_code_is_a_piece_of_a_program_that_runs() {
     let read = |path: &str| fs::read_to_string(root().join(path)).ok();
-    for (document, least) in [("docs/outbox.md", 8), ("docs/queues.md", 1), ("docs/saga.md", 5), ("docs/spring.md", 5)]
+    for (document, least) in [("docs/outbox.md", 5), ("docs/queues.md", 1), ("docs/saga.md", 5), ("docs/spring.md", 5)]
     {
         let blocks = blocks(&read(document).unwrap());
         assert!(blocks.len() >= least, "{document} has its blocks");
         assert_none(&blocks.iter().filter_map(|block| complaint(document, block, read)).collect::<Vec<_>>());
     }
-    // The other blocks of this page are diagrams and settings.
-    let document = "docs/tracing.md";
-    let marked = blocks(&read(document).unwrap()).into_iter().filter(|block| block.before.contains("examples/"));
-    assert_none(&marked.filter_map(|block| complaint(document, &block, read)).collect::<Vec<_>>());
+    // The other blocks of these pages are diagrams and settings.
+    for document in ["docs/tracing.md", "docs/own-outbox.md"] {
+        let marked = blocks(&read(document).unwrap()).into_iter().filter(|block| block.before.contains("examples/"));
+        assert_none(&marked.filter_map(|block| complaint(document, &block, read)).collect::<Vec<_>>());
+    }
 }
 
 #[test]

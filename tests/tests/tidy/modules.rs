@@ -37,6 +37,7 @@ const ORDERS: &[Order] = &[
         folder: "pillion/src/cli/",
         modules: &[
             "printed_commands",
+            "reference",
             "remove",
             "setup",
             "doctor",

@@ -1,8 +1,8 @@
 //! Writes an outbox and reads its events with sqlx; see the library for the command line.
 
 use anyhow::{Result, ensure};
-use pillion_outbox::Event;
 use pillion_outbox::sqlx::{inbox, outbox};
+use pillion_outbox::{Event, Table};
 use pillion_outbox_example::internal::{consumer_span, receive};
 use pillion_outbox_example::{Order, begin, consumer, event_id, order_id, traceparent};
 use rdkafka::consumer::{CommitMode, Consumer as _};
@@ -37,7 +37,8 @@ async fn place_order(pool: &PgPool, order_id: i64, in_stock: bool) -> Result<Uui
     let insert = "INSERT INTO orders (id, state) VALUES ($1, 'PLACED')";
     sqlx::query(insert).bind(order_id).execute(&mut *transaction).await?;
     let placed = Event::new("order", order_id, "OrderPlaced").json(&json!({"order": order_id, "total": 100}))?;
-    let event_id = outbox::insert(&mut transaction, placed).await?; // with the current span's trace context
+    let outbox = outbox::Outbox::new(Table::new("pillion.outbox")?);
+    let event_id = outbox.insert(&mut transaction, placed).await?; // with the current span's trace context
     ensure!(in_stock, "sold out"); // dropped without a commit, the transaction is rolled back: no order, no event
     transaction.commit().await?;
     Ok(event_id)

@@ -1,7 +1,7 @@
 //! Writes an outbox and reads its events with tokio-postgres; see the library for the command line.
 
 use anyhow::{Result, ensure};
-use pillion_outbox::{Event, inbox, outbox};
+use pillion_outbox::{Event, Table, inbox, outbox};
 use pillion_outbox_example::internal::{consumer_span, receive};
 use pillion_outbox_example::{Order, begin, consumer, event_id, order_id, traceparent};
 use rdkafka::consumer::{CommitMode, Consumer as _};
@@ -41,7 +41,8 @@ async fn place_order(client: &mut Client, order_id: i64, in_stock: bool) -> Resu
     let transaction = client.transaction().await?;
     transaction.execute("INSERT INTO orders (id, state) VALUES ($1, 'PLACED')", &[&order_id]).await?;
     let placed = Event::new("order", order_id, "OrderPlaced").json(&json!({"order": order_id, "total": 100}))?;
-    let event_id = outbox::insert(&transaction, placed).await?; // with the current span's trace context
+    let outbox = outbox::Outbox::new(Table::new("pillion.outbox")?);
+    let event_id = outbox.insert(&transaction, placed).await?; // with the current span's trace context
     ensure!(in_stock, "sold out"); // dropped without a commit, the transaction is rolled back: no order, no event
     transaction.commit().await?;
     Ok(event_id)

@@ -72,7 +72,7 @@ public final class Outbox {
         connection.setAutoCommit(false);
         try (var order = connection.prepareStatement("INSERT INTO orders (id, state) VALUES (?, 'PLACED')");
                 var event = connection.prepareStatement("""
-                        INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+                        INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
                         VALUES (?, ?, ?, ?, ?::jsonb, ?)""")) {
             order.setLong(1, orderId);
             order.executeUpdate();

@@ -23,7 +23,7 @@ class Orders {
         var eventId = UUID.randomUUID();
         database.sql("INSERT INTO orders (id, state) VALUES (?, 'PLACED')").param(orderId).update();
         database.sql("""
-                INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+                INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
                 VALUES (?, ?, ?, ?, ?::jsonb, ?)""")
                 .params(eventId, "order", Long.toString(orderId), "OrderPlaced",
                         "{\"order\": %d, \"total\": 100}".formatted(orderId), TraceContext.current())
