@@ -37,7 +37,6 @@ pub(crate) use duration::{in_unit_of, parse_duration};
 pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
-pub(crate) use keys::listeners::is_shared;
 pub(crate) use keys::{
     AUTO_INIT, BACKUP_URL, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, LISTENERS, LOG_DIRS, POSTGRES_URL,
     PUBLICATION_NAME, Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys,

@@ -12,7 +12,7 @@ use pillion_client::SecurityConfig;
 use self::profiles::Profile;
 use super::text::escaped;
 use crate::config::redaction;
-use crate::config::{BOOTSTRAP_SERVERS, bootstrap_servers, environment_name, is_shared, normalized, read_properties};
+use crate::config::{BOOTSTRAP_SERVERS, bootstrap_servers, environment_name, normalized, read_properties};
 
 /// The heading of these flags in the help.
 pub(super) const HEADING: &str = "Connection options";
@@ -62,21 +62,9 @@ impl SecurityFlags {
             );
             writeln!(std::io::stderr(), "warning: {}", escaped(&warning))?;
         }
-        let complete = self.complete(security.clone(), SecurityConfig::keys());
-        // In a secured broker's environment, the key store is the broker's. A command may still use it as its own.
-        if complete.is_err() && std::env::var("PILLION_LISTENERS").is_ok_and(|list| names_secured_listener(&list)) {
-            return self.complete(security, SecurityConfig::keys().filter(|key| !is_shared(key)));
-        }
-        complete
-    }
-
-    /// Adds the variables of `keys` and then the flags, and validates the result.
-    fn complete(
-        &self,
-        mut security: SecurityConfig,
-        keys: impl Iterator<Item = &'static str>,
-    ) -> Result<SecurityConfig> {
-        for key in keys {
+        // Only a broker has this setting. The key store beside it is the broker's certificate, which a client cannot use.
+        let has_broker_key = std::env::var_os("PILLION_SSL_KEYSTORE_KEY_LOCATION").is_some_and(|path| !path.is_empty());
+        for key in SecurityConfig::keys().filter(|key| !(has_broker_key && *key == "ssl.keystore.location")) {
             let name = environment_name(key);
             let Some(value) = std::env::var_os(&name) else { continue };
             let Some(value) = value.to_str() else { bail!("{name} is not UTF-8; save the env file as UTF-8") };
@@ -127,11 +115,6 @@ impl SecurityFlags {
         };
         self.command_properties.iter().map(parse).collect()
     }
-}
-
-fn names_secured_listener(listeners: &str) -> bool {
-    let mut names = listeners.split(',').filter_map(|listener| Some(listener.trim().split_once("://")?.0));
-    names.any(|name| ["SSL", "SASL_SSL", "SASL_PLAINTEXT"].contains(&name))
 }
 
 fn share_an_address(one: &str, other: &str) -> bool {

@@ -173,6 +173,9 @@ impl Deployment {
         }
         for (id, node) in self.nodes.iter().enumerate() {
             self.command(&format!("topic list -b {}", node.open.address())).fail().await?;
+            for login in ["", "--command-config ../secure/client.properties"] {
+                self.on_node(id, format!("user list {login}").trim_end()).succeed().await?;
+            }
             let settings = self.on_node(id, "config");
             ensure!(!settings.succeed().await?.contains("ANONYMOUS"));
         }

@@ -19,7 +19,7 @@ pub(in crate::config) fn listener_of(key: &str) -> Option<&str> {
 }
 
 /// Whether both the broker and the connector have this key, as Kafka's brokers and clients do.
-pub(crate) fn is_shared(key: &str) -> bool {
+pub(in crate::config) fn is_shared(key: &str) -> bool {
     SecurityConfig::is_key(key) && base(key).is_some()
 }
 
