@@ -74,7 +74,7 @@ pub mod internal {
     pub use crate::admin::offline::foreseen_failures;
     pub use crate::admin::prune::retention::{PruneReport, outbox_retention, prune_expired, prune_on_request};
     pub use crate::admin::republish::{republish_row, republishes_older};
-    pub use crate::admin::skipped_rows::skipped_rows;
+    pub use crate::admin::skipped_rows::{joining_tables_with_rows, skipped_rows};
     pub use crate::admin::snapshot::request_resync;
     pub use crate::backoff::Backoff;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};

@@ -34,6 +34,31 @@ pub async fn skipped_rows(config: &ConnectorConfig) -> Result<Option<String>, Co
     }
 }
 
+/// The outbox tables that already have rows, and that the publication of an existing slot lacks. Adding such a table to
+/// the publication does not publish those rows.
+///
+/// # Errors
+/// When the database cannot be queried.
+pub async fn joining_tables_with_rows(config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    let mut names = Vec::new();
+    if config.capture.is_enabled() || slot_state(&control, &config.slot).await?.is_none() {
+        return Ok(names);
+    }
+    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    // A missing publication makes the slot unreadable, which the connector handles as a gap.
+    if catalog.publication.is_none() {
+        return Ok(names);
+    }
+    for member in catalog.members().filter(|member| member.published.is_none() && member.is_readable) {
+        let query = format!("SELECT FROM ONLY {} LIMIT 1", member.name.quoted());
+        if !control.client().query(&query, &[]).await?.is_empty() {
+            names.push(member.name.to_string());
+        }
+    }
+    Ok(names)
+}
+
 async fn before_first_slot(control: &Control, config: &ConnectorConfig) -> Result<Option<String>, ControlError> {
     let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
     for table in catalog.tables.iter().filter(|table| table.root().is_readable).map(|table| table.name()) {

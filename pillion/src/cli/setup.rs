@@ -8,6 +8,7 @@ use std::io::{IsTerminal, Write};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use pillion_cdc::PostgresUrl;
+use pillion_cdc::internal::backup::uses_slot;
 use serde_json::json;
 
 use self::capacity::Copies;
@@ -94,7 +95,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// Those with connectors come first, so that the role is created with the right to replicate.
+    /// Those whose connectors use a slot come first, so that the role is created with the right to replicate.
     fn databases(&self) -> Result<(Vec<Database>, Copies)> {
         ensure!(
             !self.configuration.config.is_empty(),
@@ -108,13 +109,14 @@ impl Arguments {
             !is_brokers || (key == CLUSTER_POSTGRES && self.apply)
         });
         let arbiter = layers.value(CLUSTER_POSTGRES).map(str::parse::<PostgresUrl>);
-        let configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
+        let mut configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
         let copies = match &configuration.backup {
             backup if !has_backups || backup.slot_bytes_max == 0 => Copies::Never,
             backup if backup.prefers_tables => Copies::IfNeeded,
             _ => Copies::Always,
         };
         let mut all = Vec::new();
+        configuration.connectors.sort_by_key(|connector| !uses_slot(&connector.config));
         for connector in configuration.connectors {
             Database::among(&mut all, &connector.config.postgres, connector.name()).connectors.push(connector.config);
         }

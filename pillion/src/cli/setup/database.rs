@@ -5,8 +5,8 @@ use pillion_cdc::internal::backup::uses_slot;
 use pillion_cdc::internal::ownership::{Objects, publication_statements};
 use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
 use pillion_cdc::internal::{
-    former_connector, grants, is_from_debezium, outbox_statements, schedule_statements, schedule_table, skipped_rows,
-    split_at_slot,
+    former_connector, grants, is_from_debezium, joining_tables_with_rows, outbox_statements, schedule_statements,
+    schedule_table, skipped_rows, split_at_slot,
 };
 use pillion_cdc::outbox::{self, Setup};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
@@ -116,6 +116,12 @@ impl Database {
             let setup = roles.setup(config);
             for (object, exists) in outbox::inspect(config, &setup).await?.objects {
                 lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
+            }
+            for table in joining_tables_with_rows(config).await? {
+                lines.push(format!(
+                    "warning {table} already has rows, which the connector will not publish. To publish them, restart \
+                     pillion and run `pillion outbox audit --repair --since all`"
+                ));
             }
             grants::apply(&config.postgres, &publication_statements(config)).await?;
             if config.capture.is_enabled() {

@@ -10,6 +10,7 @@ mod probes;
 mod recovery;
 mod removal;
 mod retention;
+mod setup;
 mod slot_copies;
 mod subscriptions;
 mod week;

@@ -1,0 +1,37 @@
+//! `pillion setup` after an edit of the generated file.
+
+use anyhow::Result;
+
+use super::{Project, printed_command};
+
+#[tokio::test]
+async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishes_them() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.execute("CREATE TABLE public.events (LIKE pillion.outbox INCLUDING ALL)").await?;
+    project
+        .execute("INSERT INTO events (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'Placed', '4')")
+        .await?;
+    let original = "ORDERS_DATABASE_URL}\"\ntable.include.list = \"pillion.outbox";
+    project.edit(
+        "pillion.toml",
+        original,
+        &format!("{original},public.events\"\nschedule.outbox.table = \"pillion.outbox"),
+    )?;
+
+    let summary = project.setup().succeed().await?;
+    assert!(summary.contains("public.events already has rows"), "{summary}");
+    assert!(!project.setup().succeed().await?.contains("already has rows"));
+    let running = project.run().await?;
+    running.until_ready().await?;
+    project.in_folder("relay", &printed_command(&summary, "outbox audit")?).succeed().await?;
+    project.assert_delivered(&running, 4).await
+}
+
+#[tokio::test]
+async fn the_role_can_replicate_although_the_first_connector_polls() -> Result<()> {
+    let project = Project::new(super::TEN_SLOTS, "connector.orders.source.mode = 'polling'").await?;
+    let query = "SELECT rolreplication FROM pg_roles WHERE rolname = 'relay'";
+    assert!(project.orders().await?.query_one(query, &[]).await?.get::<_, bool>(0));
+    Ok(())
+}
