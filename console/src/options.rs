@@ -48,7 +48,7 @@ type Row = Setting<ConsoleOptions>;
 pub(crate) static SETTINGS: Table<ConsoleOptions> = Table::new(|| vec![
     Row::new(ConsoleOptions::METRICS_LISTEN, address().or_none("none").or_none("").map(Option::flatten),
         "none", field!(metrics_listen),
-        "the address of a second listener that serves only /healthz, /readyz and /metrics, for probes and Prometheus"),
+        "the address of a second listener that serves only /healthz, /readyz, /problemz and /metrics, for probes and Prometheus"),
     Row::new(ConsoleOptions::METRICS_PUBLIC, exact_boolean().verbatim(), "false", field!(are_metrics_public),
         "whether ui.metrics.listen serves the series that name topics and groups although the console has a login"),
     Row::new(ConsoleOptions::LOGIN, choice_in_any_case(&[("auto", None), ("true", Some(true)), ("false", Some(false))]).verbatim(),

@@ -72,7 +72,7 @@ codes! {
     CONNECTOR_FAILED = "connector-failed", Critical, "failed",
         "An error stopped the connector.", "Remove the cause; the connector retries by itself.";
     CONNECTOR_PAUSED = "connector-paused", Critical, "paused in the web console",
-        "Someone paused the connector. It is critical after 15 minutes, unless a standby publishes.", "Resume it there.";
+        "Someone paused the connector. It is critical after 15 minutes, unless a standby publishes.", "Resume it in the web console.";
     CONNECTOR_STALLED = "connector-stalled", Critical, "not publishing",
         "The connector has had no connection for 30 s, or has published none of the waiting changes in that time.",
         "Check PostgreSQL and the broker; the connector resumes by itself.";
@@ -109,7 +109,7 @@ codes! {
         "Remove the error, or end the transaction that locks the event's row.";
     TIMERS_REJECTED = "timers-rejected", Critical, "the outbox rejected scheduled events",
         "The outbox rejected scheduled events. It is critical once it has been listed for `ui.stuck.time.ms`.",
-        "Fix the cause, which is in each row's `error` column. Unless that error says that the event will be retried, then set it to NULL. To give an event up, delete its row.";
+        "Fix the cause, which is in each row's `error` column. Then set `error` to NULL to retry the event. That is unnecessary if the error starts with `will be retried`. To give an event up, delete its row.";
     SUBSCRIPTION_FAILED = "subscription-failed", Critical, "failed",
         "An error stopped the subscription, or one of its topics was deleted.",
         "Remove the cause; the subscription retries by itself.";

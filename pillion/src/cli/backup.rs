@@ -182,7 +182,7 @@ async fn now(data_dir: Option<PathBuf>, starts_over: bool, flags: CommonFlags) -
     }
     taken.warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {}", escaped(warning)))?;
     let (number, bytes, uploaded) = (taken.number, size(taken.bytes), size(taken.uploaded_bytes));
-    Ok(writeln!(io::stdout(), "backup {number} is complete: {bytes} of logs, {uploaded} uploaded")?)
+    Ok(writeln!(io::stdout(), "backup {number} is complete: {bytes} of topics, {uploaded} uploaded")?)
 }
 
 async fn list(flags: DestinationFlags) -> Result<()> {

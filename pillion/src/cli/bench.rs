@@ -25,7 +25,7 @@ Examples:
   pillion bench produce --records 1000000 --size 1024
   pillion bench fetch -b kafka-1:9092
   pillion bench round-trip --records 1000
-  pillion bench outbox   needs a running connector
+  pillion bench outbox --connector orders   needs a running connector
   pillion bench produce --acks 1 -z zstd --json
 
 The results include the client's own work. It shares the CPUs with a broker on the same machine.")]

@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use pillion_client::Client;
+use pillion_console::internal::problems::codes;
 use tokio_util::sync::CancellationToken;
 
 use self::console::ConsoleAccess;
@@ -93,7 +94,14 @@ impl Arguments {
                 Err(error) => Err(error),
             };
             if shown.as_ref().is_err_and(|error| !error.is::<std::io::Error>()) {
-                problems::write(&mut std::io::stderr(), &problems::all(&configured, None, true).await)?;
+                let found = problems::all(&configured, None, true).await;
+                problems::write(&mut std::io::stderr(), &found)?;
+                // The usual error would advise starting a second pillion.
+                if found.iter().any(|problem| problem.code == codes::DIRECTORY_EMPTY.name) {
+                    anyhow::bail!(
+                        "pillion is running, but its broker is not available until the problem above has ended"
+                    );
+                }
             }
             shown
         })

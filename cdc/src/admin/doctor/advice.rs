@@ -105,7 +105,10 @@ pub(super) async fn emitters(client: &Client, catalog: &Catalog, prefix: &str) -
     let tables = array(catalog.tables.iter().map(|table| table.root().oid));
     let roles: String = client.query_one(query, &[&tables]).await?.try_get(0)?;
     if roles.is_empty() {
-        return Ok((false, "no other role may call pg_logical_emit_message without INSERT on the outbox".to_owned()));
+        return Ok((
+            false,
+            "no other role may send events as logical messages, unless it may also insert into the outbox".to_owned(),
+        ));
     }
     let functions =
         "select string_agg(oid::regprocedure::text, ', ') from pg_proc where proname = 'pg_logical_emit_message'";

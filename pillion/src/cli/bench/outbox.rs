@@ -19,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion bench outbox
-  pillion bench outbox --json
+  pillion bench outbox --connector orders
+  pillion bench outbox --connector orders --json
 
 A connector must be running for this outbox, with the default columns and routing. The rows have
 the aggregate type pillion-bench and are deleted afterwards; their topic remains. The latency is

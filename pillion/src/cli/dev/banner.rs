@@ -16,6 +16,8 @@ pub(super) struct Banner {
     advice: String,
     /// Whether the broker's first listener needs TLS or SASL.
     is_secured: bool,
+    /// Whether consumers need no isolation level.
+    has_committed_view: bool,
 }
 
 impl Banner {
@@ -46,7 +48,9 @@ impl Banner {
             let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
             first != Some(pillion_broker::SecurityProtocol::Plaintext)
         });
-        Self { server: server.clone(), databases, advice, is_secured }
+        let mut settings = configuration.broker.iter().flat_map(|broker| broker.settings());
+        let has_committed_view = settings.any(|(key, value)| key == "transaction.visibility" && value == "committed");
+        Self { server: server.clone(), databases, advice, is_secured, has_committed_view }
     }
 
     pub(super) fn print(
@@ -75,7 +79,8 @@ To see your service's traces, start it with:
         if let Some(connector) = connector {
             let (write, topic) = example(&format!("{}{}", self.server, connector.postgres.database()), connector);
             writeln!(stdout, "{write}\nRead it{settings}:\n  kcat -b {address} -C -t {topic}")?;
-            writeln!(stdout, "  pillion consume {topic} -b {address} --read-committed --json\n")?;
+            let isolation = if self.has_committed_view { "" } else { " --read-committed" };
+            writeln!(stdout, "  pillion consume {topic} -b {address}{isolation} --json\n")?;
         }
         writeln!(stdout, "Press Ctrl-C to stop.")?;
         Ok(stdout.flush()?)

@@ -19,9 +19,9 @@ use crate::cli::process::{self, Kind};
 #[command(after_help = "\
 Examples:
   pillion outbox republish --connector orders --from 2026-01-31T12:00:00Z --dry-run
-  pillion outbox republish --from 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
-  pillion outbox republish --from 16/B374D848   (needs pg_walinspect)
-  pillion outbox republish --id 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
+  pillion outbox republish --connector orders --from 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
+  pillion outbox republish --connector orders --from 16/B374D848   (needs pg_walinspect)
+  pillion outbox republish --connector orders --id 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
 
 For --from, stop the connector first. The records are the same as its own. Consumers may get an event
 a second time, with the same id; an inbox table filters such duplicates.

@@ -123,7 +123,7 @@ impl Inspection {
                     findings.push((
                         "topics",
                         Verdict::Warning,
-                        "no topic matches; check the pattern and the ACLs".to_owned(),
+                        "no topic matches yet, which is normal before the first event; otherwise check topics.pattern and the ACLs".to_owned(),
                     ));
                 }
                 let missing = |topic| ("topics", Verdict::Warning, format!("{topic} does not exist"));
