@@ -49,6 +49,9 @@ pub(super) async fn existing_histories(store: &Store) -> Result<Vec<History>> {
         {
             Ok(Vec::new())
         }
+        (missing @ Err(BackupError::Missing { .. }), Destination::Directory(_)) => missing.context(
+            "cannot read the backups; check backup.url, and that its volume is mounted. At a first start, create the directory",
+        ),
         (all, _) => all.context("cannot read the backups; check backup.url, and that its volume is mounted"),
     }
 }

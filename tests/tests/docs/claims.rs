@@ -155,7 +155,7 @@ async fn status_names_only_the_restore_that_an_empty_node_waits_for() -> anyhow:
     node.log_with("the start waits").await?;
     let status = command("status").fail().await?;
     assert!(status.contains("1 problem\n") && status.contains("[directory-empty]"), "{status}");
-    assert!(!status.contains("Start one"), "{status}");
+    assert!(status.contains("create the directory") && !status.contains("Start one"), "{status}");
     node.terminate().await
 }
 
