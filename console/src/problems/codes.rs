@@ -143,13 +143,13 @@ codes! {
         "Get the connector streaming, end long transactions, or raise the limit. For a backup's copy, run `pillion backup now`.";
     SLOT_ABANDONED = "slot-abandoned", Warning, "nothing uses it",
         "A slot named `pillion` or `pillion_*` belongs to no configured connector, and has been idle for three minutes. A slot copy that backups no longer renew is reported too.",
-        "If a stopped connector or a restore needs it, start that. Otherwise run `pillion remove connector CONNECTOR` with an administrator's database URL.";
+        "If the slot belongs to a stopped connector or an unfinished restore, start that connector or finish the restore. Otherwise run `pillion remove connector CONNECTOR` with an administrator's database URL.";
     SUBSCRIPTION_MISSING = "subscription-missing", Warning, "nothing fills it",
         "A table of received events is not configured, and has had no subscription for three minutes.",
         "If the service still needs events, add its section again or start its process. Otherwise run `pillion remove subscription SUBSCRIPTION` with an administrator's database URL.";
     TIMERS_UNCONFIGURED = "timers-unconfigured", Critical, "nothing releases its events",
         "A table of scheduled events is not configured. It is critical once an event for a configured outbox is three minutes late.",
-        "Run a connector of that outbox with `schedule.table` set to it. For an archive, run `COMMENT ON TABLE … IS NULL`.";
+        "Run a connector of that outbox with `schedule.table` set to it. If the table is only an archive, remove its comment with `COMMENT ON TABLE … IS NULL`.";
     CERTIFICATE_EXPIRING = "certificate-expiring", Warning, "expires soon",
         "A certificate or CA certificate in use expires within 14 days.", "Renew it, or remove it if it has been replaced.";
     CERTIFICATE_EXPIRED = "certificate-expired", Critical, "expired",
@@ -159,7 +159,7 @@ codes! {
         "The last backup had an error or a warning.", "Remove the cause, and run `pillion backup now`.";
     BACKUP_CONFLICT = "backup-conflict", Critical, "a lost volume would not be restored",
         "The destination has another deployment's backups. With `backup.restore=if-empty`, it is also a conflict if several data directories have written backups there.",
-        "Give each deployment its own `backup.url`, or move the other folders that `pillion backup list` shows elsewhere.";
+        "Give each deployment its own `backup.url`. Alternatively, find the unwanted folders with `pillion backup list`, and move them away.";
     BACKUP_OVERDUE = "backup-overdue", Warning, "the next one is overdue",
         "No backup was completed for two intervals and a minute.", "Run `pillion backup now` to see the cause.";
     BACKUP_WAL_MISSING = "backup-wal-missing", Warning, "a restore would lack its latest events",
