@@ -118,10 +118,10 @@ impl Database {
                 lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
             }
             for table in joining_tables_with_rows(config).await? {
-                lines.push(format!(
-                    "warning {table} already has rows, which the connector will not publish. To publish them, restart \
-                     pillion and run `pillion outbox audit --repair --since all`"
-                ));
+                tracing::warn!(
+                    "{table} already has rows, which the connector will not publish. To publish them, restart pillion \
+                     and run `pillion outbox audit --repair --since all`"
+                );
             }
             grants::apply(&config.postgres, &publication_statements(config)).await?;
             if config.capture.is_enabled() {

@@ -19,12 +19,13 @@ async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishe
         &format!("{original},public.events\"\nschedule.outbox.table = \"pillion.outbox"),
     )?;
 
-    let summary = project.setup().succeed().await?;
-    assert!(summary.contains("public.events already has rows"), "{summary}");
-    assert!(!project.setup().succeed().await?.contains("already has rows"));
+    let (code, _, warnings) = project.setup().output().await?;
+    assert!(code == 0 && warnings.contains("public.events already has rows"), "{warnings}");
+    let (code, _, repeated) = project.setup().output().await?;
+    assert!(code == 0 && !repeated.contains("already has rows"), "{repeated}");
     let running = project.run().await?;
     running.until_ready().await?;
-    project.in_folder("relay", &printed_command(&summary, "outbox audit")?).succeed().await?;
+    project.in_folder("relay", &printed_command(&warnings, "outbox audit")?).succeed().await?;
     project.assert_delivered(&running, 4).await
 }
 
