@@ -27,8 +27,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 DEMO = "make demo"
 INSTALL = "install target/demo/pillion ~/.cargo/bin/"
 INIT = "pillion init"
-DEV = "pillion dev --config pillion.toml"
-READ = r"pillion consume outbox.event.order --read-committed --wait --count 1 --format '%k %s\n'"
+DEV = "pillion dev"
+READ = r"pillion consume outbox.event.order --wait --count 1 --format '%k %s\n'"
 TAKE = "SELECT type, key, payload FROM pillion.received_events_take()"
 EVENT = '42 {"total": 100}'
 
