@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use pillion_cdc::PostgresUrl;
 use pillion_cdc::internal::backup::uses_slot;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::capacity::Copies;
 use self::database::{Database, Roles, UNSET_HOST};
@@ -62,7 +62,7 @@ impl Arguments {
         let is_chosen = |it: &&Database| self.names.is_empty() || self.names.iter().any(|name| it.names.contains(name));
         let databases = Vec::from_iter(all.iter().filter(is_chosen));
         let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
-        let (mut stdout, mut documents) = (std::io::stdout(), Vec::new());
+        let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
             capacity::warn_of_shortages(&databases, all, copies, roles.pillion).await;
             for database in &databases {
@@ -72,7 +72,10 @@ impl Arguments {
             let names = Vec::from_iter(databases.iter().map(|it| it.title())).join(", ");
             bail!("each database needs its own SQL. Add --apply, or name one of: {names}");
         }
-        for database in &databases {
+        // A database with a slot is set up first, so that the role is created with the right to replicate.
+        let mut in_setup_order = Vec::from_iter(databases.iter().zip(&mut documents));
+        in_setup_order.sort_by_key(|(database, _)| !database.connectors.iter().any(uses_slot));
+        for (database, document) in in_setup_order {
             let title = database.title();
             let sql = select(self.only, database.statements(roles).await.context(title.clone())?).join("\n\n") + "\n";
             let mut text = format!("-- Pillion's setup of the database of {title}.\n\n{sql}");
@@ -84,7 +87,7 @@ impl Arguments {
                 text = format!("{title}: {} is {state}\n", escaped(&database.url.to_string()));
                 text.extend(lines.iter().map(|line| format!("  {}\n", escaped(line))));
             }
-            documents.push(json!({ "names": database.names, "sql": sql, "applied": self.apply }));
+            *document = json!({ "names": database.names, "sql": sql, "applied": self.apply });
             if !self.json {
                 write!(stdout, "{text}")?;
             }
@@ -95,7 +98,6 @@ impl Arguments {
         Ok(())
     }
 
-    /// Those whose connectors use a slot come first, so that the role is created with the right to replicate.
     fn databases(&self) -> Result<(Vec<Database>, Copies)> {
         ensure!(
             !self.configuration.config.is_empty(),
@@ -109,16 +111,19 @@ impl Arguments {
             !is_brokers || (key == CLUSTER_POSTGRES && self.apply)
         });
         let arbiter = layers.value(CLUSTER_POSTGRES).map(str::parse::<PostgresUrl>);
-        let mut configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
+        let configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
         let copies = match &configuration.backup {
             backup if !has_backups || backup.slot_bytes_max == 0 => Copies::Never,
             backup if backup.prefers_tables => Copies::IfNeeded,
             _ => Copies::Always,
         };
         let mut all = Vec::new();
-        configuration.connectors.sort_by_key(|connector| !uses_slot(&connector.config));
         for connector in configuration.connectors {
             Database::among(&mut all, &connector.config.postgres, connector.name()).connectors.push(connector.config);
+        }
+        for database in &mut all {
+            // As among the databases, the role must be created for a connector that uses a slot.
+            database.connectors.sort_by_key(|config| !uses_slot(config));
         }
         for config in configuration.subscriptions.into_iter().map(|it| it.config) {
             Database::among(&mut all, &config.postgres, &config.name).subscriptions.push(config);

@@ -36,3 +36,13 @@ async fn the_role_can_replicate_although_the_first_connector_polls() -> Result<(
     assert!(project.orders().await?.query_one(query, &[]).await?.get::<_, bool>(0));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_polling_connector_keeps_its_place_in_the_json() -> Result<()> {
+    let project = Project::new(super::TEN_SLOTS, "connector.orders.source.mode = 'polling'").await?;
+    let printed = project.command_as("postgres", "setup --role relay --apply --json").succeed().await?;
+    let databases: serde_json::Value = serde_json::from_str(&printed)?;
+    assert_eq!(databases[0]["names"][0], "orders");
+    assert_eq!(databases[1]["names"][0], "payments");
+    Ok(())
+}
