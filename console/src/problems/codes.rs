@@ -80,8 +80,8 @@ codes! {
         "Debezium, another program, or a pillion that publishes to another cluster holds the connector's slot.",
         "Stop that client, and keep it from restarting. If both are meant to run, give the newer one its own `slot.name`.";
     GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
-        "Some events may have been skipped, repeated or reordered. The problem names the cause: a start with `--adopt-slot`, `--accept-timeline` or `auto.init`; rows that were written while the publication did not include the outbox; or a recovery that could not verify every row.",
-        "Check the effects of those events. If you started pillion with a flag that accepts a gap, remove the flag. Unless you skipped the events on purpose, run `pillion outbox audit --repair`. After a lost volume, add `--since all`. If pillion took over another program's slot or the table was recreated, add `--since` with the time at which the gap began.";
+        "Some events may have been skipped, repeated or reordered. The problem names the cause: a start with `--adopt-slot`, `--accept-timeline` or `auto.init`; rows that were written while the connector or its publication did not include the outbox; or a recovery that could not verify every row.",
+        "Check the effects of those events. If you started pillion with a flag that accepts a gap, remove the flag. Unless you skipped the events on purpose, run `pillion outbox audit --repair`. After a lost volume, or for the earlier rows of an added table, add `--since all`. If pillion took over another program's slot or the table was recreated, add `--since` with the time at which the gap began.";
     CONVERTERS_UNKNOWN = "converters-unknown", Warning, "its keys and values may differ from Debezium's",
         "A connector takes over Debezium's slot, and neither its file nor a setting names the converters.",
         "Set `key.converter` and `value.converter` to the Connect worker's.";

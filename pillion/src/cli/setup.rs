@@ -119,7 +119,11 @@ impl Arguments {
         };
         let mut all = Vec::new();
         for connector in configuration.connectors {
-            Database::among(&mut all, &connector.config.postgres, connector.name()).connectors.push(connector.config);
+            let database = Database::among(&mut all, &connector.config.postgres, connector.name());
+            if let Some(name) = connector.section {
+                database.connector_names.insert(connector.config.slot.clone(), name);
+            }
+            database.connectors.push(connector.config);
         }
         for database in &mut all {
             // As among the databases, the role must be created for a connector that uses a slot.

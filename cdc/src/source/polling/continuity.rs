@@ -108,6 +108,10 @@ impl Poller {
                     .then_some(Published { rows: resumed.ordinal, last_id: resumed.last_event_id });
                 self.publish(&window, look, published).await?;
             }
+            if let Some(origin) = &window.origin {
+                self.report_added_tables(&origin.tables, &window.after.condition(&self.ids_of(&window, look)), look)
+                    .await?;
+            }
             return self.redescribe(window, look).await;
         };
         let seen = self.assume(&doubt, &window, look).await?;
@@ -217,8 +221,27 @@ impl Poller {
     /// Stops a running poller if one of `tables` was replaced, or rows were rewritten.
     pub(super) async fn check_tables(&self, tables: &[u32], seen: &Seen, look: &Look) -> Result<(), Stopped> {
         let origin = Origin { tables: tables.to_vec(), ..self.origin(look) };
-        let doubt = self.table_doubt(&origin, seen, look).await?;
-        doubt.map_or(Ok(()), |doubt| Err(refused(format!("{doubt}, {FIX}"))))
+        match self.table_doubt(&origin, seen, look).await? {
+            Some(doubt) => Err(refused(format!("{doubt}, {FIX}"))),
+            None => self.report_added_tables(tables, &seen.condition(&self.ids(look)), look).await,
+        }
+    }
+
+    /// Reports a gap if a table that is not among the `known` ones has rows that no poll will read. The SQL condition
+    /// `passed` selects the rows of the transactions that earlier polls have covered.
+    async fn report_added_tables(&self, known: &[u32], passed: &str, look: &Look) -> Result<(), Stopped> {
+        for table in &look.tables {
+            if table.catalog.members.iter().any(|member| known.contains(&member.oid)) {
+                continue;
+            }
+            let query = format!("SELECT FROM {} WHERE {passed} LIMIT 1", table.quoted());
+            if !ask(self.control.client(), &query).await?.is_empty() {
+                let gap = self.options.status.progress().gap();
+                gap.accept(format!("{} already had rows when it was added to the connector", table.catalog.name()));
+                gap.request_commit();
+            }
+        }
+        Ok(())
     }
 
     /// Stops an interrupted snapshot whose remaining rows cannot be found any more.

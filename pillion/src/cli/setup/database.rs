@@ -1,5 +1,7 @@
 //! Checks, prints and applies the setup of one database.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, ensure};
 use pillion_cdc::internal::backup::uses_slot;
 use pillion_cdc::internal::ownership::{Objects, publication_statements};
@@ -23,6 +25,8 @@ pub(super) struct Database {
     /// The sections that use it.
     pub(super) names: Vec<String>,
     pub(super) connectors: Vec<ConnectorConfig>,
+    /// The name of each connector that has a section, by its slot.
+    pub(super) connector_names: BTreeMap<String, String>,
     pub(super) subscriptions: Vec<SubscriptionConfig>,
     /// Whether it has a replica set's membership record.
     pub(super) is_arbiter: bool,
@@ -46,8 +50,8 @@ impl Database {
         let place = |url: &PostgresUrl| (url.host(), url.port(), url.database().to_owned());
         let index = all.iter().position(|known| place(&known.url) == place(url)).unwrap_or(all.len());
         if index == all.len() {
-            let (names, connectors, subscriptions, is_arbiter) = Default::default();
-            all.push(Self { url: url.clone(), names, connectors, subscriptions, is_arbiter });
+            let (names, connectors, connector_names, subscriptions, is_arbiter) = Default::default();
+            all.push(Self { url: url.clone(), names, connectors, connector_names, subscriptions, is_arbiter });
         }
         if !all[index].names.iter().any(|known| known == name) {
             all[index].names.push(name.to_owned());
@@ -118,9 +122,12 @@ impl Database {
                 lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
             }
             for table in joining_tables_with_rows(config).await? {
+                let name = self.connector_names.get(&config.slot);
+                let flag = name.map_or_else(String::new, |name| format!(" --connector {name}"));
                 tracing::warn!(
-                    "{table} already has rows, which the connector will not publish. To publish them, restart pillion \
-                     and run `pillion outbox audit --repair --since all`"
+                    "{table} already has rows, which the connector will not publish. If they have not been sent yet, \
+                     restart pillion and run `pillion outbox audit --repair --since all{flag}`. That command may leave \
+                     out old rows as unverifiable. Publish each of those with `pillion outbox republish --id ID{flag}`"
                 );
             }
             grants::apply(&config.postgres, &publication_statements(config)).await?;

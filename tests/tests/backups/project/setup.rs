@@ -2,12 +2,10 @@
 
 use anyhow::Result;
 
-use super::{Project, printed_command};
+use super::{Project, printed_command, until_problems};
 
-#[tokio::test]
-async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishes_them() -> Result<()> {
-    let project = Project::in_one_file("").await?;
-    project.stop(project.run_with_history().await?).await?;
+/// Creates the outbox `events` with event 4, and names it in the project's file.
+async fn add_outbox(project: &Project) -> Result<()> {
     project.execute("CREATE TABLE public.events (LIKE pillion.outbox INCLUDING ALL)").await?;
     project
         .execute("INSERT INTO events (aggregatetype, aggregateid, type, payload) VALUES ('order', 'k', 'Placed', '4')")
@@ -17,7 +15,14 @@ async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishe
         "pillion.toml",
         original,
         &format!("{original},public.events\"\nschedule.outbox.table = \"pillion.outbox"),
-    )?;
+    )
+}
+
+#[tokio::test]
+async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishes_them() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    project.stop(project.run_with_history().await?).await?;
+    add_outbox(&project).await?;
 
     let (code, _, warnings) = project.setup().output().await?;
     assert!(code == 0 && warnings.contains("public.events already has rows"), "{warnings}");
@@ -25,8 +30,55 @@ async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishe
     assert!(code == 0 && !repeated.contains("already has rows"), "{repeated}");
     let running = project.run().await?;
     running.until_ready().await?;
-    project.in_folder("relay", &printed_command(&warnings, "outbox audit")?).succeed().await?;
+    let audit = project.in_folder("relay", &printed_command(&warnings, "outbox audit")?).succeed().await?;
+    assert!(!audit.contains("connector payments"), "{audit}");
     project.assert_delivered(&running, 4).await
+}
+
+#[tokio::test]
+async fn a_polling_connector_reports_the_skipped_rows_of_an_added_outbox() -> Result<()> {
+    let project = Project::new(super::TEN_SLOTS, "connector.orders.source.mode = 'polling'").await?;
+    // The running connector does not know the new table, and passes the transaction of its row.
+    let running = project.run().await?;
+    running.until_ready().await?;
+    add_outbox(&project).await?;
+    project.send(1..=3).await?;
+    project.assert_delivered(&running, 3).await?;
+    project.stop(running).await?;
+
+    project.setup().succeed().await?;
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains("public.events already had rows")).await?;
+    assert_eq!(running.get("/problemz").await?.status, 503);
+    project.command("outbox audit --repair --since all --connector orders").succeed().await?;
+    project.assert_delivered(&running, 4).await
+}
+
+#[tokio::test]
+async fn a_polling_connector_publishes_the_new_rows_of_an_added_outbox_without_a_report() -> Result<()> {
+    let project = Project::new(super::TEN_SLOTS, "connector.orders.source.mode = 'polling'").await?;
+    project.stop(project.run_with_history().await?).await?;
+    add_outbox(&project).await?;
+    project.setup().succeed().await?;
+
+    let running = project.run().await?;
+    project.assert_delivered(&running, 4).await?;
+    until_problems(&running, |list| !list.contains("gap-accepted")).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_connector_switches_to_polling_with_a_new_name_and_a_recovery() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.send(4..=5).await?;
+    let section = "[connector.orders]\nsource.mode = 'polling'\nslot.name = 'pillion_orders_polling'";
+    project.edit("pillion.toml", "[connector.orders]", section)?;
+
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains("pillion recover")).await?;
+    project.command("recover --connector orders --yes").succeed().await?;
+    project.send(6..=6).await?;
+    project.assert_delivered(&running, 6).await
 }
 
 #[tokio::test]
