@@ -71,6 +71,7 @@ pub(super) async fn lose_volume_without_backups(year: &mut Year) -> Result<()> {
     }
     year.until_caught_up().await?;
     dismiss_cautions(year, "has no progress").await?;
+    super::retention::suspend_expiry_again(year).await?;
     year.until_caught_up().await?;
     year.pillion.terminate().await?;
     year.pillion.restart()?;

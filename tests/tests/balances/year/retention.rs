@@ -43,6 +43,11 @@ pub(super) async fn suspend_expiry(year: &mut Year) -> Result<()> {
     Ok(())
 }
 
+/// Suspends expiry in topics that were created again during the outage, and thereby lost their settings.
+pub(super) async fn suspend_expiry_again(year: &Year) -> Result<()> {
+    set_topic_retention(year, SUSPENDED_RETENTION).await
+}
+
 /// Lets expiry continue from the record at which it was suspended. A recovery then runs beside it, and `retention.ms` tells
 /// the recovery correctly which records may have expired.
 pub(super) async fn resume_expiry(year: &mut Year) -> Result<()> {
