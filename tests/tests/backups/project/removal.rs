@@ -112,6 +112,8 @@ async fn a_deleted_topic_is_reported_only_by_the_subscription_that_missed_events
     until(&project.orders().await?, "SELECT count(*) = 1 FROM pillion.received_events").await?;
     project.send(2..=2).await?;
     project.until_received(&running, 2).await?;
+    // The deletion would interrupt a first backup that is still running, which is a problem of its own.
+    project.command("backup now").succeed().await?;
     project.command("topic delete").arg(EVENTS).succeed().await?;
     let payments = project.postgres.connect_to("payments").await?;
     until(&payments, "SELECT count(*) = 0 FROM pillion.received_events_offsets").await?;
