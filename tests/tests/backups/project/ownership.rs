@@ -1,12 +1,14 @@
 //! A deployment restores and extends only its own backups.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::Result;
 use pillion_test_kit::{tool, wait_for};
+use serde_json::Value;
 
-use super::{Project, TEN_SLOTS, new_server, printed_command, until_healthy, until_problems};
-use crate::scene::{EVENTS, RESUME, consume, start};
+use super::{Project, SERVICES, TEN_SLOTS, new_server, printed_command, until_healthy, until_problems};
+use crate::scene::{EVENTS, RESUME, consume, files, start};
 
 const ELSEWHERE: &str = "--data-dir staging --listen 127.0.0.1:0 --set ui.listen=127.0.0.1:0";
 
@@ -78,9 +80,7 @@ async fn an_earlier_failover_and_a_restart_of_the_database_do_not_prevent_the_re
     project.replace_server(project.copy_server().await?);
     project.send(4..=6).await?;
     project.assert_delivered(&running, 6).await?;
-    let has_backup =
-        || running.log().rsplit("recovering from").next().is_some_and(|it| it.contains("backup is complete"));
-    wait_for("a backup before the interval has passed", || async { Ok(has_backup().then_some(())) }).await?;
+    until_promoted_server_is_backed_up(&project).await?;
     project.lose_volume(running).await?;
     project.postgres.stop_immediately().await?;
     project.postgres.restart().await?;
@@ -122,9 +122,30 @@ async fn a_backup_follows_when_a_failed_connector_accepts_another_server() -> Re
     let running = project.run().await?;
     super::until_problems(&running, |list| list.matches("may be a clone").count() >= 2).await?;
     project.command("recover --yes").succeed().await?;
-    let has_backup = || {
-        let log = running.log();
-        log.split_once("connector has resumed").is_some_and(|(_, later)| later.contains("backup is complete"))
+    until_promoted_server_is_backed_up(&project).await
+}
+
+/// Waits for a backup that records the second timeline for both databases. The connectors accept a new server one after
+/// the other, so the first backup after a failover may still record the former server for one of them.
+async fn until_promoted_server_is_backed_up(project: &Project) -> Result<()> {
+    wait_for("a backup of the promoted server before the interval has passed", || async {
+        let folders = files(&project.path("store")).into_iter().map(|history| history.join("manifests"));
+        let mut manifests = folders.filter(|folder| folder.is_dir()).flat_map(|folder| files(&folder));
+        Ok(manifests.any(|manifest| records_second_timeline(&manifest)).then_some(()))
+    })
+    .await
+}
+
+fn records_second_timeline(manifest: &Path) -> bool {
+    // A manifest has a temporary name with a `#` while it is written.
+    if manifest.file_name().is_some_and(|name| name.to_string_lossy().contains('#')) {
+        return false;
+    }
+    // An older manifest may have expired since it was listed.
+    let Ok(file) = fs::File::open(manifest) else {
+        return false;
     };
-    pillion_test_kit::wait_for("a backup of the new server", || async { Ok(has_backup().then_some(())) }).await
+    let text = String::from_utf8(zstd::decode_all(file).unwrap()).unwrap();
+    let header: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    SERVICES.iter().all(|service| header["databases"][service]["timeline"] == 2)
 }
