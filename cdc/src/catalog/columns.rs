@@ -11,6 +11,8 @@ pub(crate) struct Attribute {
     pub(crate) type_name: String,
     pub(crate) is_generated: bool,
     pub(super) is_virtual: bool,
+    /// Whether it is `GENERATED … AS IDENTITY`. This is not read for a captured table.
+    pub(crate) is_identity: bool,
 }
 
 pub(super) async fn load(client: &Client, table: u32) -> Result<Vec<Attribute>, ControlError> {
@@ -19,7 +21,8 @@ pub(super) async fn load(client: &Client, table: u32) -> Result<Vec<Attribute>, 
                 select oid, typbasetype from pg_type where oid = a.atttypid
                 union all select t.oid, t.typbasetype from base join pg_type t on t.oid = base.next
             ) select oid from base where next = 0),
-            a.atttypmod, format_type(a.atttypid, a.atttypmod), a.attgenerated <> '', a.attgenerated = 'v'
+            a.atttypmod, format_type(a.atttypid, a.atttypmod), a.attgenerated <> '', a.attgenerated = 'v',
+            a.attidentity <> ''
         from pg_attribute a where a.attrelid = $1::oid and a.attnum > 0 and not a.attisdropped order by a.attnum";
     let attribute = |row: &tokio_postgres::Row| {
         Ok(Attribute {
@@ -27,6 +30,7 @@ pub(super) async fn load(client: &Client, table: u32) -> Result<Vec<Attribute>, 
             type_name: row.try_get(3)?,
             is_generated: row.try_get(4)?,
             is_virtual: row.try_get(5)?,
+            is_identity: row.try_get(6)?,
         })
     };
     client.query(query, &[&table.to_string()]).await?.iter().map(attribute).collect()

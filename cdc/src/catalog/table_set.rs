@@ -191,6 +191,7 @@ pub(super) fn attribute(details: &ColumnDetails) -> Attribute {
         type_name: String::new(),
         is_generated,
         is_virtual,
+        is_identity: false,
     }
 }
 

@@ -41,8 +41,8 @@ pub struct SourceOptions {
     /// table from end to end unless `polling.transaction.column` is set.
     pub poll_interval: Duration,
     /// `polling.column`: orders rows that are found together, and so must be assigned when a row is inserted. Default:
-    /// `table.field.event.timestamp` if that is set, else the event's id if it is an integer, else the order of the
-    /// transactions' ids.
+    /// `table.field.event.timestamp` if that is set, else the event's id if it is an integer, else an identity column
+    /// named `seq`, else the order of the transactions' ids.
     pub polling_column: Option<String>,
     /// `polling.transaction.column`: a column of type `xid8` with the default `pg_current_xact_id()`. With an index on
     /// it, a look reads new rows only. Default: none.
@@ -65,7 +65,7 @@ pub(super) static POLLING: Table<SourceOptions, ConfigError> = Table::new(|| vec
     Row::new("poll.interval.ms", within::<u64>(1, 3_600_000).duration(1), "500", field!(poll_interval),
         "the time between two polls with source.mode=polling"),
     Row::new("polling.column", column(), "", field!(polling_column),
-        "the column that orders the rows found by one poll; default: the event's timestamp or id"),
+        "the column that orders the rows found by one poll; default: the event's timestamp, an integer id or the identity column seq"),
     Row::new("polling.transaction.column", column(), "", field!(polling_transaction_column),
         "an indexed xid8 column that lets a poll read only new rows"),
 ]);

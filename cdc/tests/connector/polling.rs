@@ -80,6 +80,29 @@ async fn a_look_larger_than_what_may_be_in_flight_is_published_through_and_a_sec
 }
 
 #[tokio::test]
+async fn a_created_outbox_is_polled_in_the_order_of_its_inserts() -> Result<()> {
+    let server = Server::start().await?;
+    let recorder = Recorder::default();
+    let creating = start(polling(&server), &recorder);
+    creating.until_streaming().await;
+    creating.stop().await?;
+
+    // This transaction gets the lower id, but writes its event second, as it would after waiting for a row's lock.
+    let waiting = server.connect().await?;
+    waiting.batch_execute("begin; select pg_current_xact_id()").await?;
+    insert(&server.connect().await?, "outbox", 0).await?;
+    insert(&waiting, "outbox", 1).await?;
+    waiting.batch_execute("commit").await?;
+
+    let running = start(polling(&server), &recorder);
+    recorder.until_id(&id(0)).await;
+    recorder.until_id(&id(1)).await;
+    assert_eq!(ids(&recorder), [id(0), id(1)]);
+    running.stop().await?;
+    Ok(())
+}
+
+#[tokio::test]
 async fn at_least_once_has_no_progress_record_and_is_refused() -> Result<()> {
     let server = Server::start().await?;
     let mut config = polling(&server);

@@ -47,6 +47,16 @@ async fn the_doctor_wants_nothing_of_replication_and_a_table_that_may_be_read() 
 }
 
 #[tokio::test]
+async fn doctor_accepts_seq_as_the_order_only_if_it_is_an_identity_column() -> Result<()> {
+    let (_server, client, config) = polled().await?;
+    client.batch_execute("grant select on outbox to reader; alter table outbox add seq bigint not null").await?;
+    assert_says(&config, Check::Columns, Verdict::Warning, "Set polling.column").await;
+    client.batch_execute("alter table outbox alter seq add generated always as identity").await?;
+    assert_says(&config, Check::Columns, Verdict::Passed, "").await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_doctor_looks_at_the_columns_that_polling_goes_by() -> Result<()> {
     let (_server, client, mut config) = polled().await?;
     client.batch_execute("grant select on outbox to reader").await?;

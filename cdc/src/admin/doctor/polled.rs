@@ -3,7 +3,7 @@
 use crate::catalog::OutboxTable;
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Client, ControlError};
-use crate::source::polling::{INTEGER_TYPES, Options};
+use crate::source::polling::{INTEGER_TYPES, Options, sequence_column};
 
 /// What costs time or order.
 pub(super) async fn warnings(
@@ -15,7 +15,7 @@ pub(super) async fn warnings(
     let mut warnings = Vec::new();
     let has_integer_id =
         outbox.attribute(&options.event_id).is_some_and(|id| INTEGER_TYPES.contains(&id.column.type_id));
-    if options.column.is_none() && !has_integer_id {
+    if options.column.is_none() && !has_integer_id && sequence_column(outbox).is_none() {
         warnings.push(format!(
             "rows of table {table} are ordered by each transaction's first write, so within one poll a later commit may be published first. Set polling.column to a column filled by clock_timestamp() or a sequence. This adds one without rewriting the table: `ALTER TABLE {quoted_table} ADD COLUMN inserted_at timestamptz, ALTER COLUMN inserted_at SET DEFAULT clock_timestamp()`"
         ));

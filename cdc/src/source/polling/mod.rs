@@ -57,6 +57,9 @@ pub(crate) const EVENTS_MAX: usize = 256;
 /// Types whose values grow with the rows, if a sequence fills them: `bigint`, `smallint`, `integer`.
 pub(crate) const INTEGER_TYPES: [u32; 3] = [20, 21, 23];
 
+/// The identity column of the outbox tables that pillion creates.
+const SEQUENCE_COLUMN: &str = "seq";
+
 /// `xid8` (pg_type.dat).
 const XID8_TYPE: u32 = 5069;
 
@@ -71,8 +74,8 @@ pub(crate) struct Options {
     pub(crate) event_payload: String,
     /// `table.field.event.id`: the last row published is found again by it.
     pub(crate) event_id: String,
-    /// `polling.column`: the order within a window. None for the event's id if that is an integer, else the order of
-    /// transaction ids.
+    /// `polling.column`: the order within a window. Without it, that is the event's id if it is an integer, or else the
+    /// [`sequence_column`], or else the transaction id.
     pub(crate) column: Option<String>,
     /// `polling.transaction.column`: a column of type `xid8` with the default `pg_current_xact_id()`.
     pub(crate) transaction_column: Option<String>,
@@ -156,6 +159,15 @@ impl PollingSource {
             checked: None,
         }
     }
+}
+
+/// The column that numbers the rows of a table that pillion has created.
+///
+/// Identity columns with other names are ignored. An interrupted poll resumes after its last published row, so a table that an
+/// earlier release has polled must keep its order.
+pub(crate) fn sequence_column(outbox: &OutboxTable) -> Option<&'static str> {
+    let column = outbox.attribute(SEQUENCE_COLUMN)?;
+    column.is_identity.then_some(SEQUENCE_COLUMN)
 }
 
 /// Whether the columns that polling's options name exist and have usable types.

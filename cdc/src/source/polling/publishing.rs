@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::INTEGER_TYPES;
 use super::look::Look;
 use super::poller::{Poller, Published, Stopped};
 use super::window::Window;
+use super::{INTEGER_TYPES, sequence_column};
 use crate::memory;
 use crate::postgres::ask;
 use crate::postgres::pgoutput::{Cell, Message};
@@ -123,6 +123,9 @@ impl Poller {
         }
         let id = table.column(&self.options.event_id);
         let is_integer = |index: usize| INTEGER_TYPES.contains(&table.relation.columns[index].type_id);
-        if id.is_some_and(is_integer) { identifier(&self.options.event_id) } else { ids.value() }
+        if id.is_some_and(is_integer) {
+            return identifier(&self.options.event_id);
+        }
+        sequence_column(&table.catalog).map_or_else(|| ids.value(), identifier)
     }
 }
