@@ -70,15 +70,16 @@ async fn a_polling_connector_publishes_the_new_rows_of_an_added_outbox_without_a
 async fn a_connector_switches_to_polling_with_a_new_name_and_a_recovery() -> Result<()> {
     let project = Project::in_one_file("").await?;
     project.stop(project.run_with_history().await?).await?;
-    project.send(4..=5).await?;
+    project.send(4..=20).await?;
     let section = "[connector.orders]\nsource.mode = 'polling'\nslot.name = 'pillion_orders_polling'";
     project.edit("pillion.toml", "[connector.orders]", section)?;
 
     let running = project.run().await?;
     until_problems(&running, |list| list.contains("pillion recover")).await?;
     project.command("recover --connector orders --yes").succeed().await?;
-    project.send(6..=6).await?;
-    project.assert_delivered(&running, 6).await
+    project.assert_delivered(&running, 20).await?;
+    project.send(21..=40).await?;
+    project.assert_delivered(&running, 40).await
 }
 
 #[tokio::test]
