@@ -257,17 +257,16 @@ impl Status {
         if !self.table_restore().is_enabled() {
             return;
         }
-        let source = self.progress().anchor().read(|anchor| {
-            let lacks_witness =
-                anchor.current.witnesses.is_empty() && progress.last_event_id.is_some() && !progress.is_recovering();
-            if anchor.has_events_without_rows() || lacks_witness {
-                RestoreSource::SlotCopy
-            } else if anchor.address.is_empty() {
-                RestoreSource::Undecided
-            } else {
-                RestoreSource::Table
-            }
-        });
+        let anchor = self.progress().anchor();
+        let lacks_witness =
+            anchor.current.witnesses.is_empty() && progress.last_event_id.is_some() && !progress.is_recovering();
+        let source = if anchor.has_events_without_rows() || lacks_witness {
+            RestoreSource::SlotCopy
+        } else if anchor.address.is_empty() {
+            RestoreSource::Undecided
+        } else {
+            RestoreSource::Table
+        };
         self.table_restore().set_committed(source);
     }
 
@@ -397,7 +396,7 @@ pub fn prune_error(status: &Status) -> Option<String> {
 
 /// An outbox table whose rows were published without a key, because it lacks the default key column.
 pub fn keyless_table(status: &Status) -> Option<String> {
-    status.progress().keys().lock().keyless.clone()
+    status.progress().keyless_table()
 }
 
 /// Sets the result of [`prune_error`].

@@ -88,19 +88,19 @@ pub(crate) fn set_mark(
     stored: Option<&Progress>,
     published: &Progress,
 ) {
-    let shared = config.status.progress().mark();
+    let headers = config.status.progress();
     if config.on_error == OnError::Skip || config.delivery == Delivery::AtLeastOnce || config.capture.is_enabled() {
-        return shared.set(None);
+        return headers.started_without_mark();
     }
+
     // Without these settings, a gap fails the start.
     let is_continuous = !(config.adopt_slot || config.accept_timeline) || stored == Some(published);
-    let scope = mark_scope(config);
-    if !is_continuous || shared.get().is_none_or(|mark| mark.scope != scope) {
-        let source = &config.source_options;
-        let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
-        let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
-        shared.set(Some(Mark { since: server.slot.first_transaction, covers_all, scope, ..Mark::default() }));
-    }
+    let source = &config.source_options;
+    let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
+    let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
+    let new_mark =
+        Mark { since: server.slot.first_transaction, covers_all, scope: mark_scope(config), ..Mark::default() };
+    headers.started(new_mark, is_continuous);
 }
 
 /// A hash of the settings that select the rows.

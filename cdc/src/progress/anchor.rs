@@ -3,7 +3,6 @@
 //! They are a header of each progress record. Invariant: a stored horizon's rows are all covered by that record.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use pillion_client::Header;
@@ -23,24 +22,36 @@ const ID_BYTES_MAX: usize = 255;
 /// The witnesses by table.
 pub(crate) type Witnesses = BTreeMap<String, Witness>;
 
+/// The anchor of a connector. All fields are stored, once `current` has a horizon.
+///
+/// The events named below are methods of [`ProgressHeaders`](super::headers::ProgressHeaders). In addition, `resume`,
+/// `recovering` and `recovered` replace the whole anchor, and `skipped`, `diverged` and `recovered_by_polling` clear it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Anchor {
-    /// The configured hosts and database, which outlive a system id.
+    /// The configured hosts and database, which outlive a system id. Each new horizon sets it to the address that
+    /// `connected` received.
     pub(crate) address: String,
-    /// The time of the first horizon. Earlier rows may never have been meant for publishing.
+    /// The time of the first horizon, which sets it. Earlier rows may never have been meant for publishing.
     pub(crate) since_ms: i64,
+    /// The latest horizon and witnesses. `headers` advances the horizon when the progress has passed a sample, and
+    /// `row_sent` replaces a witness.
     pub(crate) current: Point,
-    /// For a standby that was promoted before it had reached `current`.
+    /// An older value of `current`, for a standby that was promoted before it had reached `current`. The first horizon
+    /// sets it, and a later one replaces it when a value that is at least a minute old is available.
     pub(crate) earlier: Point,
+    /// Whether the service emits logical messages. `message_received` sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_messages: bool,
-    /// Whether the table has been found to lack a recent event.
+    /// Whether the table has been found to lack a recent event. `row_deleted` sets it, and so does the first recovery
+    /// after a restore if it finds an event without a row.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_rows: bool,
-    /// Whether the broker was restored, so that the slot is expected to be ahead.
+    /// Whether the broker was restored, so that the slot is expected to be ahead. `restored` sets it, and the next
+    /// horizon or `recovered` clears it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_restored: bool,
-    /// The recoveries since the connector last streamed.
+    /// The number of recoveries since the connector last streamed. `recovered` increments it, and `row_sent` or a new
+    /// horizon resets it.
     pub(crate) recoveries: u32,
 }
 
@@ -97,9 +108,9 @@ impl Sample {
     }
 }
 
-/// The anchor of a running connector. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SharedAnchor(Arc<Mutex<State>>);
+/// The anchor of a running connector.
+#[derive(Debug, Default)]
+pub(super) struct SharedAnchor(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -133,12 +144,12 @@ impl SharedAnchor {
     }
 
     /// Forgets the samples of an earlier session, which may be of another server.
-    pub(crate) fn begin_session(&self, address: String) {
+    pub(super) fn begin_session(&self, address: String) {
         let mut state = self.0.lock();
         (state.address, state.open, state.ended) = (address, None, VecDeque::new());
     }
 
-    pub(crate) fn add_sample(&self, now: Sample) {
+    pub(super) fn add_sample(&self, now: Sample) {
         let mut state = self.0.lock();
         for sample in state.open.take().into_iter().chain([now]) {
             if sample.next_xid > now.oldest_xid {
@@ -151,19 +162,19 @@ impl SharedAnchor {
     }
 
     /// Returns the horizon if it precedes transaction `joined`, and keeps it there until [`Self::release_join`].
-    pub(crate) fn hold_for_join(&self, joined: u64) -> Option<Horizon> {
+    pub(super) fn hold_for_join(&self, joined: u64) -> Option<Horizon> {
         let mut state = self.0.lock();
         state.joined = joined;
         state.is_held().then(|| state.anchor.current.horizon.clone())
     }
 
-    pub(crate) fn release_join(&self) {
+    pub(super) fn release_join(&self) {
         let mut state = self.0.lock();
         state.searched = state.joined;
     }
 
     /// Notes a row that is being published. It allocates only for a table's first one.
-    pub(crate) fn add_row(&self, table: &str, id: &[u8], xid: u32, time_ms: i64) {
+    pub(super) fn add_row(&self, table: &str, id: &[u8], xid: u32, time_ms: i64) {
         let anchor = &mut self.0.lock().anchor;
         anchor.recoveries = 0;
         let Some(id) = str::from_utf8(id).ok().filter(|id| id.len() <= ID_BYTES_MAX) else { return };
@@ -184,20 +195,20 @@ impl SharedAnchor {
         self.0.lock().anchor.recoveries = count;
     }
 
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&Anchor) -> T) -> T {
-        read(&self.0.lock().anchor)
+    pub(super) fn get(&self) -> Anchor {
+        self.0.lock().anchor.clone()
     }
 
     pub(super) fn mark_lacking_rows(&self) {
         self.0.lock().anchor.lacks_rows = true;
     }
 
-    pub(crate) fn add_message(&self) {
+    pub(super) fn add_message(&self) {
         self.0.lock().anchor.has_messages = true;
     }
 
     /// Whether `progress` should be committed again, for a newer horizon.
-    pub(crate) fn is_due(&self, progress: &Progress) -> bool {
+    pub(super) fn is_due(&self, progress: &Progress) -> bool {
         let state = self.0.lock();
         let due_ms = state.anchor.current.horizon.time_ms + REFRESH_MS;
         state.reached(progress).is_some_and(|sample| sample.time_ms >= due_ms || state.anchor.recoveries > 0)

@@ -4,7 +4,6 @@
 //! passes the gap, and it follows the connector to another process or member.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
@@ -84,9 +83,9 @@ impl Gap {
     }
 }
 
-/// The gap of a running connector. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SharedGap(Arc<Mutex<State>>);
+/// The gap of a running connector.
+#[derive(Debug, Default)]
+pub(super) struct SharedGap(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -97,17 +96,17 @@ struct State {
 }
 
 impl SharedGap {
-    pub(crate) fn get(&self) -> Option<Gap> {
+    pub(super) fn get(&self) -> Option<Gap> {
         self.0.lock().gap.clone()
     }
 
     /// Adds a gap, unless it is the last one again because its session ended before a commit.
-    pub(crate) fn accept(&self, cause: String) {
+    pub(super) fn accept(&self, cause: String) {
         self.accept_since(GapCause::Skip(cause), None);
     }
 
     /// As [`accept`](Self::accept), for a gap that skips the rows written from `since_ms` until now.
-    pub(crate) fn accept_since(&self, cause: GapCause, since_ms: Option<i64>) {
+    pub(super) fn accept_since(&self, cause: GapCause, since_ms: Option<i64>) {
         let time_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
         let mut state = self.0.lock();
         let gap =
@@ -138,17 +137,17 @@ impl SharedGap {
     }
 
     /// Takes the gap that the database has, unless this process knows one.
-    pub(crate) fn resume_from_database(&self, stored: Option<Gap>) {
+    pub(super) fn resume_from_database(&self, stored: Option<Gap>) {
         let mut state = self.0.lock();
         (state.gap, state.is_in_database) = (state.gap.take().or(stored), true);
     }
 
-    pub(crate) fn is_in_database(&self) -> bool {
+    pub(super) fn is_in_database(&self) -> bool {
         self.0.lock().is_in_database
     }
 
     /// Removes the gap if it has this id, and asks for a commit.
-    pub(crate) fn dismiss(&self, id: &str) -> Option<Gap> {
+    pub(super) fn dismiss(&self, id: &str) -> Option<Gap> {
         let mut state = self.0.lock();
         let gap = state.gap.take_if(|gap| gap.id == id)?;
         state.needs_commit = !state.is_in_database;
@@ -156,19 +155,19 @@ impl SharedGap {
     }
 
     /// Undoes a dismissal that was not committed in time.
-    pub(crate) fn restore(&self, gap: Gap) {
+    pub(super) fn restore(&self, gap: Gap) {
         let mut state = self.0.lock();
         state.gap.get_or_insert(gap);
         state.needs_commit = true;
     }
 
     /// Has even an idle connector store the gap.
-    pub(crate) fn request_commit(&self) {
+    pub(super) fn request_commit(&self) {
         self.0.lock().needs_commit = true;
     }
 
     /// Whether a change waits for the next progress record.
-    pub(crate) fn needs_commit(&self) -> bool {
+    pub(super) fn needs_commit(&self) -> bool {
         self.0.lock().needs_commit
     }
 

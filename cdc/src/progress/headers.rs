@@ -1,16 +1,20 @@
 //! The headers of a progress record that decide what pruning deletes and what a recovery publishes.
 //!
-//! They are written and read together, and an event that concerns several of them is one method here.
-//! docs/contributing/connector.md#terms defines them, with an example.
+//! They are written and read together, and they change only through the methods of [`ProgressHeaders`], each of which
+//! is named after its event. A change takes effect in this process at once, and is stored with the next progress record.
+//! docs/contributing/connector.md#terms defines the terms, with an example.
+//!
+//! `outbox.retention.ms` deletes only rows that the mark covers. Three events can extend the mark to rows that it did not
+//! cover: [`ProgressHeaders::started`], [`ProgressHeaders::recovering`] and [`ProgressHeaders::earlier_rows_gone`].
 
 use parking_lot::Mutex;
 use pillion_client::Header;
 
 use super::Progress;
-use super::anchor::{self, Anchor, SharedAnchor, Witnesses};
-use super::gap::{self, GapCause, SharedGap};
+use super::anchor::{self, Anchor, Horizon, Sample, SharedAnchor, Witnesses};
+use super::gap::{self, Gap, GapCause, SharedGap};
 use super::keys::{self, KeyedTables};
-use super::mark::{self, Mark, SharedMark};
+use super::mark::{self, EarlierRows, LetterPosition, Mark, SharedMark};
 
 /// The values for a running connector's next progress record.
 #[derive(Debug, Default)]
@@ -41,8 +45,51 @@ pub(crate) struct Recovering {
     pub(crate) has_new_history: bool,
 }
 
+/// Reading the values. Each method returns a copy.
 impl ProgressHeaders {
-    /// The headers for the record of `progress`.
+    pub(crate) fn mark(&self) -> Option<Mark> {
+        self.mark.get()
+    }
+
+    pub(crate) fn gap(&self) -> Option<Gap> {
+        self.gap.get()
+    }
+
+    /// The anchor, whose fields are empty until there is a horizon or a published row.
+    pub(crate) fn anchor(&self) -> Anchor {
+        self.anchor.get()
+    }
+
+    /// Whether the events of this table have had a key, in this run or an earlier one.
+    pub(crate) fn has_had_key(&self, table: &str) -> bool {
+        self.keys.lock().contains(table)
+    }
+
+    /// A table whose events this process has published without a key.
+    pub(crate) fn keyless_table(&self) -> Option<String> {
+        self.keys.lock().keyless.clone()
+    }
+
+    /// Whether the gap is stored in the database, because the connector has no progress record.
+    pub(crate) fn is_gap_in_database(&self) -> bool {
+        self.gap.is_in_database()
+    }
+
+    /// Whether a change must be stored even if the connector is idle.
+    pub(crate) fn needs_commit(&self) -> bool {
+        self.gap.needs_commit()
+    }
+
+    /// Whether `progress` should be committed again, for a newer horizon.
+    pub(crate) fn is_horizon_due(&self, progress: &Progress) -> bool {
+        self.anchor.is_due(progress)
+    }
+}
+
+/// Storing and loading.
+impl ProgressHeaders {
+    /// The headers for the record of `progress`. This call also advances the horizon to the latest sample that
+    /// `progress` has passed, and clears [`Self::needs_commit`].
     pub(crate) fn headers(&self, progress: &Progress) -> Vec<Header> {
         let keys = self.keys.lock().header();
         [self.mark.header(), self.gap.header(), Some(keys), self.anchor.header(progress)]
@@ -58,10 +105,36 @@ impl ProgressHeaders {
 
     /// Continues from the headers of the last committed record.
     pub(crate) fn resume(&self, headers: &[Header]) {
-        self.mark.resume(headers);
+        self.mark.set(Mark::of(headers));
         self.gap.resume(headers);
         self.keys.lock().resume(headers);
         self.anchor.set(Anchor::of(headers));
+    }
+
+    /// Continues from the gap that the database stores for an at-least-once connector.
+    pub(super) fn resume_from_database(&self, stored: Option<Gap>) {
+        self.gap.resume_from_database(stored);
+    }
+}
+
+/// Events at the start of a session.
+impl ProgressHeaders {
+    /// A session or a recovery has connected to the database at `address`, which may now be another server.
+    pub(crate) fn connected(&self, address: String) {
+        self.anchor.begin_session(address);
+    }
+
+    /// A session starts. It keeps the mark if it continues exactly where the stored progress ended and selects the same
+    /// rows. Otherwise `new_mark` replaces the mark.
+    pub(crate) fn started(&self, new_mark: Mark, is_continuous: bool) {
+        if !is_continuous || self.mark.get().is_none_or(|mark| mark.scope != new_mark.scope) {
+            self.mark.set(Some(new_mark));
+        }
+    }
+
+    /// A session starts with settings under which the connector may pass a row without publishing it.
+    pub(crate) fn started_without_mark(&self) {
+        self.mark.set(None);
     }
 
     /// A flag has let the connector start after rows that it has not published.
@@ -76,15 +149,156 @@ impl ProgressHeaders {
         self.anchor.set(None);
     }
 
-    /// The broker was restored from a backup, so the slot is expected to be ahead.
-    pub(crate) fn restored(&self) {
-        self.anchor.mark_restored();
+    /// `auto.init` is about to recreate the lost slot of an at-least-once connector.
+    pub(crate) fn recreating_slot(&self, cause: String) {
+        self.gap.accept(cause);
+    }
+
+    /// An outbox table was written to before the connector could add it to the publication.
+    pub(crate) fn published_table_late(&self, cause: String) {
+        self.gap.accept(cause);
+        self.gap.request_commit();
+    }
+
+    /// A snapshot cannot publish all the rows that preceded the slot.
+    pub(crate) fn snapshot_missed_rows(&self, cause: String) {
+        self.gap.accept(cause);
+    }
+
+    /// A flag has let an interrupted snapshot continue, although it cannot find its remaining rows. Those rows precede
+    /// transaction `next_xid`.
+    pub(crate) fn snapshot_lost_position(&self, cause: String, next_xid: i64) {
+        self.gap.accept(cause);
+        self.mark.restart(next_xid, 0);
+    }
+}
+
+/// Events of a streaming connector.
+impl ProgressHeaders {
+    /// The row with this id is being published. It becomes the witness of its table.
+    pub(crate) fn row_sent(&self, table: &str, id: &[u8], xid: u32, time_ms: i64) {
+        self.anchor.add_row(table, id, xid, time_ms);
+    }
+
+    /// The stream contains an event that is a logical message, and therefore has no row.
+    pub(crate) fn message_received(&self) {
+        self.anchor.add_message();
+    }
+
+    /// A dead letter is being published for the row at `position`.
+    pub(crate) fn letter_sent(&self, position: LetterPosition) {
+        self.mark.add_letter(position);
     }
 
     /// The service has deleted the row of a recent event.
     pub(crate) fn row_deleted(&self) {
         self.anchor.mark_lacking_rows();
         self.gap.request_commit();
+    }
+
+    /// The stream has described a table with its key column.
+    pub(crate) fn key_found(&self, table: &str) {
+        self.keys.lock().add(table);
+    }
+
+    /// The stream has described a table that has never had a key column.
+    pub(crate) fn key_absent(&self, table: &str) {
+        self.keys.lock().keyless = Some(table.to_owned());
+    }
+
+    /// The watchdog has sampled the server's transactions. The sample may become a later horizon.
+    pub(crate) fn sampled(&self, sample: Sample) {
+        self.anchor.add_sample(sample);
+    }
+
+    /// The watchdog has found that transaction `joined` was the last to add a table to the publication. If the horizon
+    /// precedes that transaction, it is returned, and does not advance until [`Self::joined_tables_searched`].
+    pub(crate) fn table_joined(&self, joined: u64) -> Option<Horizon> {
+        self.anchor.hold_for_join(joined)
+    }
+
+    /// A table that has joined the publication may have unpublished rows that were written since `since_ms`.
+    pub(crate) fn joined_table_had_rows(&self, cause: String, since_ms: i64) {
+        self.gap.accept_since(GapCause::Join(cause), Some(since_ms));
+        self.gap.request_commit();
+    }
+
+    /// The watchdog has searched every table that has joined since the horizon.
+    pub(crate) fn joined_tables_searched(&self) {
+        self.anchor.release_join();
+    }
+}
+
+/// Events of a polling connector.
+impl ProgressHeaders {
+    /// Polling treats the rows before transaction `next_xid` as published, without evidence that they are.
+    pub(crate) fn polling_assumed_published(&self, next_xid: i64) {
+        self.mark.restart(next_xid, 0);
+    }
+
+    /// A flag has let polling start although the progress record is missing or cannot be trusted.
+    pub(crate) fn polling_accepted_doubt(&self, cause: String) {
+        self.gap.accept(cause);
+    }
+
+    /// A table that was added to the connector has rows that no poll will read.
+    pub(crate) fn polled_table_had_rows(&self, cause: String) {
+        self.gap.accept(cause);
+        self.gap.request_commit();
+    }
+}
+
+/// Events of pruning. The argument `since` is [`Mark::since`] as pruning read it. If the mark has restarted in the
+/// meantime, the finding is out of date and is ignored.
+impl ProgressHeaders {
+    /// Pruning has found a table or a partition that joined the outbox after the mark began.
+    pub(crate) fn pruning_found_join(&self) {
+        self.mark.note_joined();
+    }
+
+    /// Pruning has counted the rows that precede the mark.
+    pub(crate) fn earlier_rows_counted(&self, since: i64, rows: EarlierRows) {
+        self.mark.update(since, |mark| mark.earlier = Some(rows));
+    }
+
+    /// Pruning has found that no row precedes the mark, and that no open transaction can add one.
+    pub(crate) fn earlier_rows_gone(&self, since: i64) {
+        self.mark.update(since, |mark| mark.covers_all = true);
+    }
+
+    /// Pruning has found that every row before transaction `xid` is published at `now_ms`. Returns the transaction
+    /// before which the rows have been published for at least `retention_ms`.
+    pub(crate) fn publication_observed(&self, since: i64, now_ms: i64, xid: i64, retention_ms: i64) -> Option<i64> {
+        let mut bound = None;
+        self.mark.update(since, |mark| bound = mark.published.advance(now_ms, xid, retention_ms));
+        self.gap.request_commit();
+        bound
+    }
+
+    /// Pruning has found that `count` dead letters are gone. Their rows precede transaction `next_xid`.
+    pub(crate) fn letters_lost(&self, next_xid: i64, count: u64) {
+        self.mark.restart(next_xid, count);
+    }
+}
+
+/// Events of `pillion dismiss`.
+impl ProgressHeaders {
+    /// An operator has dismissed the gap with this id. Returns the gap, unless it has another id by now.
+    pub(crate) fn gap_dismissed(&self, id: &str) -> Option<Gap> {
+        self.gap.dismiss(id)
+    }
+
+    /// The dismissal of `gap` was not committed in time.
+    pub(crate) fn dismissal_failed(&self, gap: Gap) {
+        self.gap.restore(gap);
+    }
+}
+
+/// Events of a restore and of a recovery.
+impl ProgressHeaders {
+    /// The broker was restored from a backup, so the slot is expected to be ahead.
+    pub(crate) fn restored(&self) {
+        self.anchor.mark_restored();
     }
 
     /// A recovery begins to publish.
@@ -118,7 +332,7 @@ impl ProgressHeaders {
     /// A recovery has published everything up to `last_rows`, and the stream continues at `anchor`.
     pub(crate) fn recovered(&self, anchor: Anchor, last_rows: &Witnesses) {
         let recoveries = anchor.recoveries + 1;
-        let lacks_rows = self.anchor.read(|it| it.lacks_rows);
+        let lacks_rows = self.anchor.get().lacks_rows;
         self.anchor.set(Some(Anchor { lacks_rows, ..anchor }));
         for (table, last) in last_rows {
             self.anchor.add_row(table, last.id.as_bytes(), last.xid, last.time_ms);
@@ -130,20 +344,7 @@ impl ProgressHeaders {
     pub(crate) fn recovered_by_polling(&self) {
         self.anchor.set(None);
     }
-
-    pub(crate) fn mark(&self) -> &SharedMark {
-        &self.mark
-    }
-
-    pub(crate) fn gap(&self) -> &SharedGap {
-        &self.gap
-    }
-
-    pub(crate) fn keys(&self) -> &Mutex<KeyedTables> {
-        &self.keys
-    }
-
-    pub(crate) fn anchor(&self) -> &SharedAnchor {
-        &self.anchor
-    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,20 +9,20 @@ pub(super) const HEADER: &str = "keyed-v1";
 const TABLES_MAX: usize = 32;
 
 #[derive(Debug, Default)]
-pub(crate) struct KeyedTables {
+pub(super) struct KeyedTables {
     keyed: BTreeSet<String>,
     /// A table whose events this process has published without a key.
-    pub(crate) keyless: Option<String>,
+    pub(super) keyless: Option<String>,
 }
 
 impl KeyedTables {
-    pub(crate) fn add(&mut self, table: &str) {
+    pub(super) fn add(&mut self, table: &str) {
         if self.keyed.len() < TABLES_MAX {
             self.keyed.insert(table.to_owned());
         }
     }
 
-    pub(crate) fn contains(&self, table: &str) -> bool {
+    pub(super) fn contains(&self, table: &str) -> bool {
         self.keyed.contains(table)
     }
 

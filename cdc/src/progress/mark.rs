@@ -6,8 +6,6 @@
 //! The mark is a header of each progress record. A run that cannot vouch for its rows, such as one with `on.error=skip`
 //! or of an earlier release, omits the header, so the next run begins a new mark.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use pillion_client::Header;
 use serde::{Deserialize, Serialize};
@@ -19,24 +17,44 @@ pub(super) const HEADER: &str = "published-since";
 /// A row's commit LSN and ordinal.
 pub(crate) type LetterPosition = (u64, u64);
 
+/// The mark of a connector. All fields are stored.
+///
+/// The events named below are methods of [`ProgressHeaders`](super::headers::ProgressHeaders). `started` creates a mark,
+/// as does `recovering` for an empty broker, and `started_without_mark` removes it. A mark *restarts* when rows may have
+/// been skipped: at `snapshot_lost_position`, `polling_assumed_published`, `letters_lost`, and a `recovering` that may
+/// skip rows. It is *rebased* when `recovering` finds a server with another history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// A transaction id with its epoch.
+    /// The first covered transaction, as an id with its epoch. It is set at creation. A restart or a rebase moves it,
+    /// and so does a recovery that publishes the rows of tables that have rejoined the publication.
     pub(crate) since: i64,
-    /// Whether no table has an earlier row, or a snapshot publishes those too.
+    /// Whether no table has an earlier row, or a snapshot publishes those too. It is set at creation or by
+    /// `earlier_rows_gone`. A restart clears it, and so does a rebase if `has_joined` is set.
     #[serde(rename = "has_snapshot", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) covers_all: bool,
-    /// Whether a table has joined since, whose earlier rows are not covered.
+    /// Whether a table has joined since, whose earlier rows are not covered. `pruning_found_join` sets it, and a rebase
+    /// clears it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_joined: bool,
-    /// A hash of the settings that select the rows.
+    /// A hash of the settings that select the rows. It is set at creation, and never changes.
     pub(crate) scope: u32,
+    /// The dead letters under this mark. `letter_sent` adds one, `letters_lost` subtracts some, and a rebase clears them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) letters: Option<SentLetters>,
+    /// The rows that precede `since`. `earlier_rows_counted` sets it, and a restart or a rebase clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) earlier: Option<EarlierRows>,
+    /// The times by which rows had been published. `publication_observed` adds one, and a rebase clears them.
     #[serde(default, skip_serializing_if = "PublicationTimes::is_empty")]
     pub(crate) published: PublicationTimes,
+}
+
+impl Mark {
+    /// The mark of a progress record. One that cannot be read counts as missing.
+    pub(crate) fn of(headers: &[Header]) -> Option<Mark> {
+        let header = headers.iter().find(|header| &*header.key == HEADER)?;
+        serde_json::from_slice(header.value.as_deref()?).ok()
+    }
 }
 
 /// The rows that preceded a mark when pruning first counted them. An update hides that a row is one of them.
@@ -64,23 +82,17 @@ pub(crate) struct SentLetters {
     pub(crate) lost_ms: Option<i64>,
 }
 
-/// The mark of a running connector. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SharedMark(Arc<Mutex<Option<Mark>>>);
+/// The mark of a running connector.
+#[derive(Debug, Default)]
+pub(super) struct SharedMark(Mutex<Option<Mark>>);
 
 impl SharedMark {
-    pub(crate) fn get(&self) -> Option<Mark> {
+    pub(super) fn get(&self) -> Option<Mark> {
         self.0.lock().clone()
     }
 
-    pub(crate) fn set(&self, mark: Option<Mark>) {
+    pub(super) fn set(&self, mark: Option<Mark>) {
         *self.0.lock() = mark;
-    }
-
-    /// Takes the mark of a progress record. One that cannot be read counts as missing.
-    pub(crate) fn resume(&self, headers: &[Header]) {
-        let header = headers.iter().find(|header| &*header.key == HEADER);
-        self.set(header.and_then(|header| serde_json::from_slice(header.value.as_deref()?).ok()));
     }
 
     /// The header for the next progress record.
@@ -89,7 +101,7 @@ impl SharedMark {
     }
 
     /// Counts a letter, unless it is being sent again.
-    pub(crate) fn add_letter(&self, position: LetterPosition) {
+    pub(super) fn add_letter(&self, position: LetterPosition) {
         let mut mark = self.0.lock();
         let Some(Mark { letters, .. }) = &mut *mark else { return };
         match letters {
@@ -103,13 +115,13 @@ impl SharedMark {
     }
 
     /// Changes the mark that began at transaction `since`, unless it has restarted meanwhile.
-    pub(crate) fn update(&self, since: i64, change: impl FnOnce(&mut Mark)) {
+    pub(super) fn update(&self, since: i64, change: impl FnOnce(&mut Mark)) {
         if let Some(mark) = self.0.lock().as_mut().filter(|mark| mark.since == since) {
             change(mark);
         }
     }
 
-    pub(crate) fn note_joined(&self) {
+    pub(super) fn note_joined(&self) {
         self.0.lock().iter_mut().for_each(|mark| mark.has_joined = true);
     }
 
@@ -137,7 +149,7 @@ impl SharedMark {
     }
 
     /// Stops vouching for the rows before transaction `since`, and for `lost_letters` of their letters.
-    pub(crate) fn restart(&self, since: i64, lost_letters: u64) {
+    pub(super) fn restart(&self, since: i64, lost_letters: u64) {
         let mut mark = self.0.lock();
         let Some(mark) = &mut *mark else { return };
         (mark.since, mark.covers_all, mark.earlier) = (since, false, None);

@@ -13,7 +13,7 @@ mod database_note;
 pub(crate) mod delta;
 pub(crate) mod gap;
 pub(crate) mod headers;
-pub(crate) mod keys;
+mod keys;
 pub(crate) mod mark;
 mod overlap;
 pub(crate) mod owner;

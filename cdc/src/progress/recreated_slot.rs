@@ -3,7 +3,8 @@
 //! Such a connector has no progress record, so the gap follows the slot's creation note in the publication's comment. If
 //! the role does not own the publication, the gap lasts only as long as the process.
 
-use super::gap::{Gap, SharedGap};
+use super::gap::Gap;
+use super::headers::ProgressHeaders;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError};
 
@@ -12,10 +13,15 @@ const COMMENTS: &str =
     "select pubname::text, comment from pg_publication, obj_description(oid, 'pg_publication') comment";
 
 /// Loads the stored gap. Returns whether a comment starts with `note` although the slot is gone.
-pub(crate) async fn load(client: &Client, gap: &SharedGap, slot: &str, note: &str) -> Result<bool, ControlError> {
+pub(crate) async fn load(
+    client: &Client,
+    headers: &ProgressHeaders,
+    slot: &str,
+    note: &str,
+) -> Result<bool, ControlError> {
     let rows = client.query(&format!("{COMMENTS} where starts_with(comment, $1)"), &[&note]).await?;
     let mut comments = rows.iter().filter_map(|row| row.try_get::<_, &str>(1).ok());
-    gap.resume_from_database(comments.find_map(|it| serde_json::from_str(it.split_once(SEPARATOR)?.1).ok()));
+    headers.resume_from_database(comments.find_map(|it| serde_json::from_str(it.split_once(SEPARATOR)?.1).ok()));
     let Some(row) = rows.first() else { return Ok(false) };
     // Before PostgreSQL 17, a concurrent first start writes the note while only its temporary slot exists.
     let query = "select from pg_replication_slots where slot_name in ($1::text, 'pillion_spare_' || md5($1::text))

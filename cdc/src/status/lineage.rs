@@ -8,18 +8,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// The result of the connector's latest check. It is never stored, so each process checks again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Lineage {
-    /// The connector has not reached a result since its start.
+    /// The connector has not reached a result since its start. This is the initial value, and a replica set's member
+    /// returns to it when it becomes a follower.
     #[default]
     Unchecked,
     /// At this time, the database had every published transaction, or the connector could continue without the lost ones.
+    ///
+    /// The stream sets it once it is verified and has caught up, and the watchdog renews the time at each check. A
+    /// recovery, or the examination after a failure, sets it when it finds that no published transaction is missing.
     Intact(Instant),
-    /// Another process streams from the slot, and so has made the check.
+    /// Another process streams from the slot, and so has made the check. A standby sets it after it has waited for the
+    /// slot for some time.
     CheckedElsewhere,
     /// The database is unreachable, or the evidence has several explanations.
+    ///
+    /// The connector sets it when it waits for PostgreSQL or opens a further session, and the stream sets it during a
+    /// long backlog. A recovery or an examination sets it when it cannot decide. It never replaces `Rewound`.
     Unclear,
-    /// The database has gone back in time, and a person has to decide. The text says how to undo the lost events.
+    /// The database has gone back in time, and a person has to decide. The text says how to undo the lost events. A
+    /// recovery, or the examination after a failure, sets it.
     Rewound(String),
 }
 

@@ -18,8 +18,9 @@ use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::creation_note;
-use crate::progress::gap::{Gap, SharedGap};
-use crate::progress::mark::{EarlierRows, Mark, SharedMark};
+use crate::progress::gap::Gap;
+use crate::progress::headers::ProgressHeaders;
+use crate::progress::mark::{EarlierRows, Mark};
 use crate::progress::{SourceName, recreated_slot};
 use crate::publish::{KafkaCluster, PublishError};
 use crate::source::polling::identity;
@@ -116,7 +117,7 @@ impl<'a> Holds<'a> {
         self.require(&format!("tableoid = any({}::oid[])", literal(&self.leaves())));
         let has_joined = self.add_joined_rows(mark).await?;
         if has_joined {
-            self.config.status.progress().mark().note_joined();
+            self.config.status.progress().pruning_found_join();
         } else if mark.covers_all {
             return Ok(());
         }
@@ -144,7 +145,7 @@ impl<'a> Holds<'a> {
             let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
             self.add(&format!("xmin::text::int8 <> all({ids}::int8[])"), reason).await?;
         } else if !has_earlier {
-            self.config.status.progress().mark().update(mark.since, |mark| mark.covers_all = true);
+            self.config.status.progress().earlier_rows_gone(mark.since);
         }
         Ok(())
     }
@@ -161,11 +162,7 @@ impl<'a> Holds<'a> {
         let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let xid = self.first_uncovered_transaction().await?;
         let progress = self.config.status.progress();
-        let mut bound = None;
-        if let Some(Mark { since, .. }) = mark {
-            progress.mark().update(since, |mark| bound = mark.published.advance(now_ms, xid, retention_ms));
-            progress.gap().request_commit();
-        }
+        let bound = mark.and_then(|mark| progress.publication_observed(mark.since, now_ms, xid, retention_ms));
         self.require(&bound.map_or("false".to_owned(), precedes));
         Ok(())
     }
@@ -192,7 +189,7 @@ impl<'a> Holds<'a> {
             Some(baseline) => baseline,
             None => EarlierRows { count: UNKNOWN_COUNT, updates: facts.updates, ..self.count_rows("true").await? },
         };
-        self.config.status.progress().mark().update(mark.since, |mark| mark.earlier = Some(baseline));
+        self.config.status.progress().earlier_rows_counted(mark.since, baseline);
         let is_later = facts.kept_until_ms(baseline).map_or("true".to_owned(), written_after);
         Ok(format!("not {precedes} and {is_later}"))
     }
@@ -232,7 +229,8 @@ impl<'a> Holds<'a> {
         checks_letters: bool,
     ) -> Result<(), HoldError> {
         let source = identity::source_name(self.control, config).await?.map_err(LetterError::Cluster)?;
-        let (topic, mark) = (&config.dead_letter_topic, SharedMark::default());
+        let topic = &config.dead_letter_topic;
+        let mut mark = None;
         if config.delivery == Delivery::ExactlyOnce {
             let stored = KafkaCluster::new(config).read_stored(client, &source).await;
             let stored = stored.map_err(|error| {
@@ -244,13 +242,13 @@ impl<'a> Holds<'a> {
             })?;
             let headers = stored.map(|it| it.headers).unwrap_or_default();
             self.add_gap(Gap::of(&headers)).await?;
-            mark.resume(&headers);
+            mark = Mark::of(&headers);
         }
-        let (sent, source) = (mark.get().and_then(|mark| mark.letters), source.transactional_id());
+        let (sent, source) = (mark.as_ref().and_then(|mark| mark.letters), source.transactional_id());
         let has_lost = match sent {
             _ if !checks_letters => return Ok(()),
             Some(sent) => count_sent(client, config, &source, sent.first..=sent.last).await? < sent.count,
-            None if mark.get().is_some() || !has_topic(client, config).await? => false,
+            None if mark.is_some() || !has_topic(client, config).await? => false,
             None => extent_of(client, topic).await?.truncated().count() > 0,
         };
         let until_ms = match sent.and_then(|sent| sent.lost_ms) {
@@ -266,9 +264,9 @@ impl<'a> Holds<'a> {
 
     /// Keeps the rows before the gap of an at-least-once connector, which the database records.
     pub(super) async fn add_recreated_slot(&mut self, slot: &str) -> Result<(), PruneError> {
-        let gap = SharedGap::default();
-        recreated_slot::load(self.control.client(), &gap, slot, &creation_note(slot)).await?;
-        self.add_gap(gap.get()).await
+        let headers = ProgressHeaders::default();
+        recreated_slot::load(self.control.client(), &headers, slot, &creation_note(slot)).await?;
+        self.add_gap(headers.gap()).await
     }
 
     /// A row's time precedes its commit by any amount, so only the end of a gap bounds its rows.
@@ -329,7 +327,7 @@ impl<'a> Holds<'a> {
     async fn checked_mark(&self, client: &Client) -> Result<Option<Mark>, HoldError> {
         let status = &self.config.status;
         // Otherwise a new slot, or a standby with other settings, may have passed the rows.
-        let Some(mark) = status.progress().mark().get().filter(|_| status.attempt_state() == State::Streaming) else {
+        let Some(mark) = status.progress().mark().filter(|_| status.attempt_state() == State::Streaming) else {
             return Ok(None);
         };
         let Some(sent) = mark.letters.filter(|sent| sent.count > 0) else { return Ok(Some(mark)) };
@@ -339,8 +337,8 @@ impl<'a> Holds<'a> {
             0 => Ok(Some(mark)),
             _ if !is_committed => Ok(None),
             lost => {
-                status.progress().mark().restart(self.control.next_transaction().await?, lost);
-                Ok(status.progress().mark().get())
+                status.progress().letters_lost(self.control.next_transaction().await?, lost);
+                Ok(status.progress().mark())
             }
         }
     }

@@ -47,7 +47,7 @@ pub async fn prune_expired(
     let retention = readers.iter().filter_map(|it| outbox_retention(it)).max().unwrap_or(Duration::MAX);
     let older_than = retention.saturating_add(backup_age.unwrap_or_default());
     let options = PruneOptions { older_than, batch: 5000, wait: CATCH_UP_TIMEOUT, dry_run: false };
-    let mark = config.status.progress().mark().get();
+    let mark = config.status.progress().mark();
     let (control, mut rule) = prepare(config, &options).await.map_err(text)?;
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
     if readers.iter().any(|it| it.kafka.retains_from_publication) {

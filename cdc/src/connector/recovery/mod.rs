@@ -176,7 +176,7 @@ impl<'a> Attempt<'a> {
         }
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");
-        status.progress().anchor().begin_session(config.postgres.location());
+        status.progress().connected(config.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
         let mut stored = diagnosis.stored.as_ref().map(|it| &it.progress);
         match stored.filter(|it| it.system_id != name.system_id) {

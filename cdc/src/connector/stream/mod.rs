@@ -322,8 +322,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             }
             let stores_headers = self.via.config.delivery == Delivery::ExactlyOnce && self.writer.client().is_some();
             let is_anchor_due =
-                stores_headers && self.is_verified() && status.progress().anchor().is_due(self.committed());
-            if status.progress().gap().needs_commit() || is_anchor_due {
+                stores_headers && self.is_verified() && status.progress().is_horizon_due(self.committed());
+            if status.progress().needs_commit() || is_anchor_due {
                 self.writer.require_commit();
             }
         }

@@ -150,7 +150,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         {
             let status = &self.via.config.status;
             status.table_restore().add_row(&position.table, id, self.reader.transaction_id());
-            status.progress().anchor().add_row(&position.table, id, self.reader.transaction_id(), time_ms);
+            status.progress().row_sent(&position.table, id, self.reader.transaction_id(), time_ms);
         }
         match routed {
             Ok(event) if may_be_refused(&event) => {
@@ -209,7 +209,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if self.is_published(&position, || None)? {
             return Ok(());
         }
-        self.via.config.status.progress().anchor().add_message();
+        self.via.config.status.progress().message_received();
         self.via.config.status.table_restore().request_check();
         if let Some(slot) = self.reader.other_message_publisher().await? {
             return Err(Ended::Fatal(shared_prefix(&self.via.config.message_prefix, &slot)));

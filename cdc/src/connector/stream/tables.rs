@@ -113,9 +113,9 @@ impl Tables {
         let (config, key) = (via.config, &via.config.router.event_key);
         let lacks_key = !layout.has_key() && !key.is_empty();
         if layout.has_key() {
-            config.status.progress().keys().lock().add(&table.name);
+            config.status.progress().key_found(&table.name);
         }
-        let had_key = config.status.progress().keys().lock().contains(&table.name);
+        let had_key = config.status.progress().has_had_key(&table.name);
         if !lacks_key && !config.writes_schemas() {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Tables {
             return Ok(());
         }
         if lacks_key {
-            config.status.progress().keys().lock().keyless = Some(table.name.to_string());
+            config.status.progress().key_absent(&table.name);
         }
         table.layout = Ok(with_schemas(control.client(), config, relation, TableLayout::clone(layout)).await?.into());
         Ok(())

@@ -296,7 +296,7 @@ impl Publisher for KafkaPublisher {
             && let Some(position) =
                 letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())
         {
-            self.status.progress().mark().add_letter(position);
+            self.status.progress().letter_sent(position);
         }
         let (bytes, record) = (event.size(), record(event));
         let handle = match &mut self.producer {

@@ -42,7 +42,7 @@ impl Poller {
             None if resumed.end > Lsn::ZERO => return Err(refused(WindowError.to_string())),
             None => {
                 if !self.options.publish_existing {
-                    self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
+                    self.options.status.progress().polling_assumed_published(look.next.cast_signed());
                 }
                 (self.begin(&look).await?, look.next)
             }
@@ -89,11 +89,8 @@ impl Poller {
             return Err(refused("the outbox has rows, but no progress record shows whether they are published. If it was renamed or moved into a section, set its former slot.name. If the connector has run before, run `pillion recover`. Otherwise start with snapshot=initial to publish them, or start once with --adopt-slot (adopt.slot=true) to skip them".to_owned()));
         }
         if has_rows && !options.publish_existing {
-            options
-                .status
-                .progress()
-                .gap()
-                .accept("the outbox had rows but no progress record, and they were skipped".to_owned());
+            let cause = "the outbox had rows but no progress record, and they were skipped";
+            options.status.progress().polling_accepted_doubt(cause.to_owned());
         }
         let seen = if options.publish_existing { Seen::default() } else { present };
         self.window(look.next, Seen::default(), seen, look).await
@@ -118,7 +115,7 @@ impl Poller {
         let rest = if seen.is_nothing() {
             "every row in the table will be published"
         } else {
-            self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
+            self.options.status.progress().polling_assumed_published(look.next.cast_signed());
             "uncertain rows count as published"
         };
         tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");
@@ -142,7 +139,7 @@ impl Poller {
             _ if choices.accept_timeline => Seen::default(),
             _ => return Err(refused(format!("{doubt}, {FIX}"))),
         };
-        self.options.status.progress().gap().accept(format!("before transaction {}, {doubt}", look.next));
+        self.options.status.progress().polling_accepted_doubt(format!("before transaction {}, {doubt}", look.next));
         Ok(seen)
     }
 
@@ -236,9 +233,8 @@ impl Poller {
             }
             let query = format!("SELECT FROM {} WHERE {passed} LIMIT 1", table.quoted());
             if !ask(self.control.client(), &query).await?.is_empty() {
-                let gap = self.options.status.progress().gap();
-                gap.accept(format!("{} already had rows when it was added to the connector", table.catalog.name()));
-                gap.request_commit();
+                let cause = format!("{} already had rows when it was added to the connector", table.catalog.name());
+                self.options.status.progress().polled_table_had_rows(cause);
             }
         }
         Ok(())
@@ -252,8 +248,8 @@ impl Poller {
                 "{doubt}, so the interrupted snapshot cannot find its remaining rows. Start once with --adopt-slot (adopt.slot=true) to continue without them, then publish them with `pillion outbox audit --repair --since TIME`"
             ))),
             Some(doubt) => {
-                self.options.status.progress().gap().accept(format!("{doubt}, so the initial snapshot is incomplete"));
-                self.options.status.progress().mark().restart(look.next.cast_signed(), 0);
+                let cause = format!("{doubt}, so the initial snapshot is incomplete");
+                self.options.status.progress().snapshot_lost_position(cause, look.next.cast_signed());
                 Ok(())
             }
             None => Ok(()),

@@ -83,7 +83,7 @@ impl ReplicationSource for PostgresSource {
         let slot = slot_position(&control, &self.config).await.map_err(of_control)?;
         let flush_lsn = identity.flush_lsn.max(control.server_lsn().await.map_err(of_control)?);
         self.config.status.source().open(slot.confirmed, flush_lsn);
-        self.config.status.progress().anchor().begin_session(self.config.postgres.location());
+        self.config.status.progress().connected(self.config.postgres.location());
         let url = control.url().clone();
         let mut monitor =
             Monitor::new(control, &self.config, Arc::clone(&self.shared), stream.control(), walsender_pid);
@@ -168,7 +168,7 @@ impl PostgresSource {
         }
         if recreates_slot {
             let note = preflight::creation_note(&self.config.slot);
-            recreated_slot::store(control.client(), &note, self.config.status.progress().gap().get())
+            recreated_slot::store(control.client(), &note, self.config.status.progress().gap())
                 .await
                 .map_err(of_control)?;
         }
@@ -238,14 +238,13 @@ impl PostgresSource {
             return Ok(false);
         }
         let is_lost =
-            recreated_slot::load(control.client(), status.progress().gap(), slot, &preflight::creation_note(slot))
-                .await?;
+            recreated_slot::load(control.client(), status.progress(), slot, &preflight::creation_note(slot)).await?;
         let recreates = is_lost && may_create && *auto_init && !self.has_opened;
         if recreates {
             let position = control.server_lsn().await?;
             let cause = format!("auto.init recreated the lost slot {slot}, and skipped its events before {position}");
             tracing::warn!(target: LOG_TARGET, "{cause}");
-            status.progress().gap().accept(cause);
+            status.progress().recreating_slot(cause);
         }
         Ok(recreates)
     }

@@ -8,7 +8,6 @@ use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::{array, literal};
 use crate::postgres::{Control, ControlError, ask};
 use crate::progress::anchor::Sample;
-use crate::progress::gap::GapCause;
 use crate::source::stored::{TransactionIds, widen};
 
 const LOCK_ATTEMPTS: u32 = 50;
@@ -38,8 +37,7 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
         let added_by = member.published.as_ref().and_then(|it| it.added_by);
         added_by.map_or(0, |xid| widen(xid as u32, next))
     };
-    let Some(horizon) = status.progress().anchor().hold_for_join(catalog.members().map(joined).max().unwrap_or(0))
-    else {
+    let Some(horizon) = status.progress().table_joined(catalog.members().map(joined).max().unwrap_or(0)) else {
         return;
     };
     for member in catalog.members().filter(|it| joined(it) >= horizon.xid) {
@@ -47,12 +45,11 @@ pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorCon
         let rows = format!("{} WHERE {} AND {}", name.quoted(), ids.at_least(horizon.xid), ids.below(xid));
         // A table that cannot be searched may have such rows.
         if !ask(control.client(), &format!("{LOOKUP} SELECT FROM {rows} LIMIT 1")).await.is_ok_and(|it| it.is_empty()) {
-            let cause = GapCause::Join(format!("transaction {xid} added {name} to the publication"));
-            status.progress().gap().accept_since(cause, Some(horizon.time_ms));
-            status.progress().gap().request_commit();
+            let cause = format!("transaction {xid} added {name} to the publication");
+            status.progress().joined_table_had_rows(cause, horizon.time_ms);
         }
     }
-    status.progress().anchor().release_join();
+    status.progress().joined_tables_searched();
 }
 
 /// The reason why no recovery can run on this server now.

@@ -112,7 +112,7 @@ async fn last_published_id(
     table: &OutboxTable,
 ) -> Result<Option<String>, ReplicationError> {
     let name = table.name().to_string();
-    let streamed = config.status.progress().anchor().read(|it| Some(it.current.witnesses.get(&name)?.id.clone()));
+    let streamed = config.status.progress().anchor().current.witnesses.get(&name).map(|witness| witness.id.clone());
     if streamed.is_some() || config.delivery == Delivery::AtLeastOnce {
         return Ok(streamed);
     }

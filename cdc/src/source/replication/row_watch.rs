@@ -17,7 +17,7 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, ask};
 use crate::preflight;
 use crate::progress::DatabaseNote;
-use crate::progress::anchor::{Anchor, Witness};
+use crate::progress::anchor::Witness;
 use crate::source::stored::{Chronology, parse_snapshot, widen};
 use crate::status::{Lineage, PublishedRow};
 
@@ -97,13 +97,13 @@ impl RowWatch {
     pub(super) async fn check(&mut self, control: &Control) {
         let config = Arc::clone(&self.config);
         let progress = config.status.progress();
-        let is_known = || progress.anchor().read(Anchor::has_events_without_rows);
+        let is_known = || progress.anchor().has_events_without_rows();
         let started = Instant::now();
         let mut new = config.status.table_restore().take_rows();
         // The service may have deleted rows before this session. A witness counts once the server is known to have had it.
         if !self.has_witnesses && matches!(config.status.lineage().get(), Lineage::Intact(_)) {
             self.has_witnesses = true;
-            for (table, Witness { id, xid, time_ms }) in progress.anchor().read(|it| it.current.witnesses.clone()) {
+            for (table, Witness { id, xid, time_ms }) in progress.anchor().current.witnesses {
                 let published = UNIX_EPOCH + Duration::from_millis(time_ms.unsigned_abs());
                 new.push(PublishedRow { table: table.into(), id, xid, published });
             }

@@ -293,7 +293,7 @@ impl Monitor {
                 self.rows.update_tables(&self.control, &catalog).await?;
                 if let Ok(sample) = sample {
                     super::recovery::check_joined_tables(&self.control, &self.config, &catalog, sample).await;
-                    status.progress().anchor().add_sample(sample);
+                    status.progress().sampled(sample);
                     self.catalog = (sample.oldest_xid == sample.next_xid).then_some((sample.next_xid, catalog));
                 }
                 break;

@@ -209,13 +209,13 @@ impl ReplicationSession for SnapshotSession {
     }
 
     fn resume_at(&mut self, progress: &Progress) {
-        let gap = self.options.status.progress().gap();
+        let headers = self.options.status.progress();
         if let Some(cause) = self.source.take_gap() {
-            gap.accept(cause.to_owned());
-            gap.request_commit();
+            headers.published_table_late(cause.to_owned());
         }
         if self.has_missed_rows {
-            gap.accept("rows of the new outbox table may have been deleted before its snapshot; only the service can write them again".to_owned());
+            let cause = "rows of the new outbox table may have been deleted before its snapshot; only the service can write them again";
+            headers.snapshot_missed_rows(cause.to_owned());
         }
         if let Some(pending) = self.pending.take() {
             let (source, committed) = (self.source.clone(), self.committed.subscribe());

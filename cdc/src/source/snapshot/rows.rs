@@ -86,7 +86,8 @@ async fn reopen(
         ));
     }
     if was_abandoned {
-        options.status.progress().gap().accept("an earlier version did not finish the initial snapshot".to_owned());
+        let cause = "an earlier version did not finish the initial snapshot";
+        options.status.progress().snapshot_missed_rows(cause.to_owned());
     }
     let window = (window.end() > progress.end_lsn && !was_abandoned).then_some(window);
     let poller = Poller::new(control, options, events, false);
