@@ -1,49 +1,8 @@
-//! `pillion`: a Kafka-protocol broker and a Postgres outbox connector in one small binary.
-//!
-//! ```text
-//! cli ── config ──┬─ sidecar: broker + connector
-//!                 ├─ embedded_postgres ── child_process
-//!                 └─ demo: all of it, and the example services
-//! ```
+//! The `pillion` program. Its code is in the library, which Cargo can compile while the other crates are still being
+//! optimized. A program must wait for their machine code.
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
-
-mod allocator;
-mod arbiter;
-mod backups;
-mod child_process;
-mod cli;
-mod config;
-mod demo;
-mod embedded_postgres;
-mod failures;
-mod http_exchange;
-mod initial_topics;
-mod own_broker;
-mod pruning;
-mod reloading;
-mod sidecar;
-mod signals;
-mod source_checks;
-mod trace_view;
-
-use std::io;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let command_line = cli::CommandLine::read();
-    let advice = command_line.advice();
-    match command_line.execute() {
-        Ok(()) => ExitCode::SUCCESS,
-        // `pillion consume … | head`: the reader has seen enough.
-        Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
-        Err(error) => {
-            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + advice));
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    pillion::run()
 }
