@@ -1,4 +1,4 @@
-# What a person runs. `make` alone lists it.
+# The commands for building and testing. `make help` lists the everyday ones, and `make help-all` lists all.
 
 CARGO ?= cargo
 # Where cargo builds to; the environment may move it, for example out of a read-only tree.
@@ -6,8 +6,12 @@ BUILD := $(or $(CARGO_TARGET_DIR),target)
 # $(call with,kafka debezium) in front of a command fetches these peers and sets the variables that name them.
 with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
-# librdkafka would be optimised whatever the profile says.
-build-demo = CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga
+build-demo = CFLAGS="-O0 -g0" .ci/quick-librdkafka $(CARGO) build --profile demo --package pillion --package pillion-saga
+# Every debug build goes through this script, so that Cargo compiles each crate once for all targets.
+cargo-debug = CARGO="$(CARGO)" .ci/cargo-debug
+build-debug = $(cargo-debug) build --bins --examples
+# $(call update,NEW,FILE) replaces the file only if it differs, because Cargo rebuilds whatever includes a newer file.
+update = cmp -s $(1) $(2) || cp $(1) $(2)
 
 BENCH = $(BUILD)/release/pillion-bench
 
@@ -17,56 +21,62 @@ BROWSER_PYTHON ?= $(or $(shell for python in python3 /usr/bin/python3; do $$pyth
 .DEFAULT_GOAL := help
 
 ##@ Build and run
-.PHONY: help demo build
+.PHONY: help help-all demo build
 
-help: ## List the targets
-	@awk -F ':[^#]*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } /^[a-z0-9-]+:.*## / { printf "  %-22s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+help: ## List the everyday targets
+	@awk -v everyday=1 -f .ci/make-help.awk $(MAKEFILE_LIST)
 
-demo: ## Build and run the demo; ONCE=1 exits when it is done; PILLION=program, with `shop` beside it, skips the build; FAULT=payment-declined|out-of-stock|db-paused|slow-payment|duplicate-events|poison
+help-all: ## List all targets and options, including suites and benchmarks
+	@awk -f .ci/make-help.awk $(MAKEFILE_LIST)
+
+demo: ## Build and run the demo; ONCE=1 exits when it is done; PILLION=program, with `shop` beside it, skips the build; FAULT=payment-declined, out-of-stock, db-paused, slow-payment, duplicate-events or poison
 	$(if $(PILLION),,$(build-demo))
 	@$(or $(PILLION),$(BUILD)/demo/pillion) demo $(if $(filter-out 0 no false,$(ONCE)),--once) $(if $(FAULT),--fault=$(FAULT)) $(DEMO_FLAGS)
 
-build: ## Build the optimized binary for production: target/release/pillion
+build: ## Build the optimized binary, target/release/pillion
 	$(CARGO) build --release --package pillion
 
 ##@ Everyday checks
 .PHONY: test test-all test-quick test-named test-needs lint-text lint format generated api
 
-test: test-needs lint-text ## Install missing test dependencies, then run the linters and the short tier of tests
+test: test-needs lint-text ## Run the linters and the short tier of tests; installs missing test dependencies first
 	@CARGO="$(CARGO)" .ci/test short
 
 test-all: test-needs lint-text ## Run the linters and both tiers of tests; PART=1/3 runs the first of three parts
 	@CARGO="$(CARGO)" PART="$(PART)" .ci/test all
 
-test-quick: ## Run the tests that need no PostgreSQL, Java or root, except the end-to-end ones; ONLY=part of a name
+test-quick: ## Run the quick tests, which need no PostgreSQL, Java or root; omits the end-to-end tests; ONLY=part of a name
 	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
 
-test-named: ## Run the tests of either tier whose names contain a text, without the other checks; ONLY="pruning:: year::"
+test-named: ## Run the tests whose names contain the text of ONLY; takes them from either tier, and omits the other checks; ONLY="pruning:: year::"
 	@test -n "$(ONLY)" || { echo "Name the tests with ONLY=text, or run make test-all." >&2; exit 2; }
 	@CARGO="$(CARGO)" .ci/test named $(ONLY)
 
-test-needs: ## Install the test dependencies (as root on Debian; elsewhere list the missing ones) and fetch PostgreSQL 15 and 18
+test-needs: ## Install the test dependencies, including PostgreSQL 15 and 18; without root on Debian, it lists the missing packages
 	@bash .ci/test-needs
 
-lint-text: test-needs ## Run the checks that need no build: rustfmt, ruff, mypy, shellcheck and ESLint
+lint-text: test-needs ## Run the linters that need no build; these are rustfmt, ruff, mypy, shellcheck and ESLint
 	$(CARGO) fmt --all --check
 	@.ci/lint-scripts
 
 lint: lint-text ## Run all linters and check the dependencies' licences; installs cargo-deny
-	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy-rustc $(CARGO) build --workspace --all-targets
+	$(cargo-debug) build --all-targets
 	@$(CARGO) deny --version >/dev/null 2>&1 || $(CARGO) install --locked cargo-deny
 	$(CARGO) deny check licenses bans sources
 
 format: ## Format the code
 	$(CARGO) fmt --all
 
-generated: ## Regenerate the committed files: the manual's settings, flags, metrics and problem codes, and the dependency list
+generated: ## Regenerate the manual's reference and the dependency list; the reference has the settings, flags, metrics and problem codes
+	@mkdir -p $(BUILD)
 	$(CARGO) tree --package pillion --edges normal --prefix none --no-dedupe --target x86_64-unknown-linux-gnu \
-		--format '{p} {l}' --locked | grep -v '(/' | sed 's/ v/ /; s/ (proc-macro)//' | LC_ALL=C sort -u \
-		> pillion/src/cli/version/dependencies.txt
-	$(CARGO) run --package pillion -- config keys --markdown > $(BUILD)/configuration.md
-	mv $(BUILD)/configuration.md docs/configuration.md
-	REGENERATE=1 $(CARGO) test --package pillion --bin pillion cli::reference::
+		--format '{p} {l}' --locked > $(BUILD)/dependency-tree.txt
+	grep -v '(/' $(BUILD)/dependency-tree.txt | sed 's/ v/ /; s/ (proc-macro)//' | LC_ALL=C sort -u > $(BUILD)/dependencies.txt
+	$(call update,$(BUILD)/dependencies.txt,pillion/src/cli/version/dependencies.txt)
+	$(build-debug)
+	$(BUILD)/debug/pillion config keys --markdown > $(BUILD)/configuration.md
+	$(call update,$(BUILD)/configuration.md,docs/configuration.md)
+	REGENERATE=1 $(cargo-debug) test --lib cli::reference::
 
 api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
 	@CARGO="$(CARGO)" .ci/test api
@@ -92,24 +102,24 @@ package-files: ## Write completions and manual pages for packages to target/pack
 		$(or $(PILLION),$(BUILD)/release/pillion) generate completions $$shell > target/package-files/pillion.$$shell; done
 
 release-data: ## Write this release's data directory, node and replica set for upgrade tests; run it once, before tagging
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test recovery -- --ignored --nocapture writes_the_directory
+	$(build-debug)
+	$(cargo-debug) test --test recovery -- --ignored --nocapture writes_the_directory
 	python3 tests/tests/recovery/write_node.py $(BUILD)/debug/pillion \
 		tests/tests/recovery/nodes/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
 	python3 tests/tests/recovery/write_replica_set.py $(BUILD)/debug/pillion \
 		tests/tests/recovery/replica_sets/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
 
 test-packages: ## Install each package in an empty directory, and test the pytest fixtures and the npm helper; PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 -B tests/packages/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 test-upgrade: ## Start this build on the data directories, databases and replica sets of earlier releases; needs pg_resetwal
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test recovery -- releases
+	$(build-debug)
+	$(cargo-debug) test --test recovery -- releases
 
 test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from 0.3.0's project, PILLION=program
 	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY)) \
 		$(if $(filter-out 0 no false,$(PROJECT)),--project)
 
@@ -121,7 +131,7 @@ simulate: ## Check the log against a model on a simulated failing disk until a c
 		log::simulation::stories_without_end
 
 simulate-commits: ## Check conditional commits on a whole broker with a simulated failing disk; STORIES=1000, SEED=n is the first
-	PILLION_SEED=$(or $(SEED),0) PILLION_STORIES=$(or $(STORIES),1000) $(CARGO) test --package pillion-broker --test over_sockets -- \
+	PILLION_SEED=$(or $(SEED),0) PILLION_STORIES=$(or $(STORIES),1000) $(cargo-debug) test --test over_sockets -- \
 		conditional_commits_stay_atomic_with_further_seeds
 
 simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
@@ -136,7 +146,7 @@ replica-faults: test-needs ## Check a replica set's clients for anomalies under 
 soak: test-needs ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed load, share groups, a connector and SIGKILL; needs root; SEED=1, ROUNDS=30
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	PILLION="$(abspath $(or $(PILLION),$(BUILD)/release/pillion))" SEED="$(SEED)" ROUNDS="$(or $(ROUNDS),30)" \
-		$(CARGO) test --workspace --test soak -- --ignored --nocapture
+		$(cargo-debug) test --test soak -- --ignored --nocapture
 
 fuzz: ## Fuzz the parsers of external input, one minute each; needs g++; FUZZ_SECONDS=60, FUZZ_TARGETS=names
 	@CARGO="$(CARGO)" FUZZ_SECONDS="$(FUZZ_SECONDS)" FUZZ_TARGETS="$(FUZZ_TARGETS)" bash fuzz/run.sh
@@ -146,33 +156,33 @@ test-portable: ## Run the broker's tests with the macOS replacements for Linux-o
 
 test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba installs; RCLONE=program uses another
 	@test -n "$(RCLONE)" -o -x $(BUILD)/rclone/bin/rclone || micromamba create --quiet --yes --prefix $(abspath $(BUILD))/rclone --channel conda-forge rclone
-	$(CARGO) build --workspace --bin pillion --test backups
-	RCLONE="$(or $(RCLONE),$(abspath $(BUILD))/rclone/bin/rclone)" $(CARGO) test --workspace --test backups -- --include-ignored s3::
+	$(build-debug)
+	RCLONE="$(or $(RCLONE),$(abspath $(BUILD))/rclone/bin/rclone)" $(cargo-debug) test --test backups -- --include-ignored s3::
 
 ##@ Longer tests of the connector and subscriptions
 .PHONY: test-postgres test-setups test-balances test-year test-patroni test-growth chaos-cdc chaos-saga broker-away capture-kills capture-migrations
 
 test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
-	$(CARGO) build --package pillion --package pillion-tests --bins
+	$(build-debug)
 	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
 
 test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture --skip the_first_setup
+	$(build-debug)
+	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(cargo-debug) test --test setups -- --nocapture --skip the_first_setup
 
 test-balances: test-needs ## Check subscriptions and scheduled events under seeded kills and failovers; SEEDS=0..10, ROUNDS=3, ONLY=part of a name, PILLION=program; ON_KAFKA=1 uses Apache Kafka
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	@test -n "$(PILLION)" || $(build-debug)
 	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
-		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
+		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(cargo-debug) test --test balances -- \
 		--nocapture --skip year:: $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
 
 test-year: test-needs ## Put one deployment through a seeded year of lost slots, failovers, upgrades and restores; SEEDS=0..10, JOBS=1, EVENTS=DropSlot,Upgrade, PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	@test -n "$(PILLION)" || $(build-debug)
 	SEEDS="$(or $(SEEDS),0..10)" JOBS="$(JOBS)" EVENTS="$(EVENTS)" PILLION="$(abspath $(PILLION))" \
-		$(CARGO) test --package pillion-tests --test balances -- --nocapture year::
+		$(cargo-debug) test --test balances -- --nocapture year::
 
 test-patroni: test-needs ## Install Patroni and etcd, and test a restart, two switchovers and a failover; needs micromamba; VERSIONS="15 18", PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	tests/patroni/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(VERSIONS),--versions $(VERSIONS))
 
 test-growth: ## Check that memory, files, tables and backups level off over 30 periods; needs root; PILLION=program
@@ -181,82 +191,82 @@ test-growth: ## Check that memory, files, tables and backups level off over 30 p
 	@BENCHMARK=growth.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) --without-faults
 
 chaos-cdc: ## Randomly kill, stop, pause and disconnect the connector, broker and PostgreSQL; MINUTES=5, SEED=n; PEERS=1 adds Apache Kafka
-	$(CARGO) build --package pillion --package pillion-tests --bins
+	$(build-debug)
 	@MINUTES="$(MINUTES)" SEED="$(SEED)" $(call with-if-asked,kafka) $(BUILD)/debug/chaos-cdc
 
 chaos-saga: ## Kill each saga service, the connector, broker and PostgreSQL at every saga step; MINUTES=n limits the run
-	$(CARGO) build --package pillion --package pillion-saga --bins
-	@MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test saga -- --ignored --nocapture
+	$(build-debug)
+	@MINUTES="$(MINUTES)" $(cargo-debug) test --test saga -- --ignored --nocapture
 
 broker-away: ## Test a one-hour broker outage while rows are written; MINUTES=n
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	AWAY_MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test crashes -- --ignored --nocapture broker_that_is_away_for_an_hour
+	$(build-debug)
+	AWAY_MINUTES="$(MINUTES)" $(cargo-debug) test --test crashes -- --ignored --nocapture broker_that_is_away_for_an_hour
 
 capture-kills: ## Kill a table connector amid random writes, DDL and snapshots, and check its topics; KILLS=1000, SEED=0
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(CARGO) test --package pillion-tests --test crashes -- --nocapture seeded_tables
+	$(build-debug)
+	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(cargo-debug) test --test crashes -- --nocapture seeded_tables
 
 capture-migrations: test-needs ## Check that a copy of captured tables survives seeded migrations, restarts and kills; SEEDS=0..150, JOBS=24, VERSIONS="15 18", STEPS=write,kill, PILLION=program
-	$(CARGO) build --package pillion --package pillion-tests --bins
+	$(build-debug)
 	SEEDS="$(or $(SEEDS),0..150)" JOBS="$(or $(JOBS),24)" VERSIONS="$(VERSIONS)" STEPS="$(STEPS)" PILLION="$(abspath $(PILLION))" \
-		$(CARGO) test --package pillion-tests --test end_to_end -- --nocapture migrations::
+		$(cargo-debug) test --test end_to_end -- --nocapture migrations::
 
 ##@ Tests with Kafka, Debezium and their clients
 .PHONY: suites differential rebalances kafka-files mirror outgrow cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover schema-registry
 
 suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
-	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(build-debug)
 	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)
 
 differential: ## Send the same requests, with the same users and ACLs, to pillion and Apache Kafka, and compare the answers; ONLY=sasl
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/differential/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ONLY),--only $(ONLY))
 
 rebalances: ## Run Java and librdkafka consumers of both group protocols through rebalances, migration and a killed broker
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/groups/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, then data directory round trips
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	$(call with,kafka) tests/clients/dump-log.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 	$(call with,kafka) tests/clients/there-and-back.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 	python3 tests/migration/adopt.py $(or $(PILLION),$(BUILD)/debug/pillion)
 	python3 tests/migration/conditional_commits.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/migration/mirror.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 outgrow: ## Move the connector to a three-node Apache Kafka cluster and kill its leaders; SECURED=1
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	$(call with,kafka) python3 tests/outgrow/run.py $(if $(filter-out 0 no false,$(SECURED)),--secured) $(OUTGROW_FLAGS) $(or $(PILLION),$(BUILD)/debug/pillion)
 
 cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
-	$(CARGO) build --package pillion --package pillion-tests --bins
-	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2 --skip disk_full::
-	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
+	$(build-debug)
+	ONLY=kafka $(call with,kafka) $(cargo-debug) test --test crashes $(ONLY) -- --test-threads 2 --skip disk_full::
+	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(cargo-debug) test --test end_to_end -- looking_after several_connectors)
 
 from-debezium: ## Migrate from a running Debezium to pillion and back, under load
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 outbox-differential: ## Compare an outbox's records with Debezium's under each converter, replace the recording, and take over two connectors; VERSIONS="15 18"
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/debezium/converters.py $(or $(PILLION),$(BUILD)/debug/pillion) --record
 	set -e; for version in $(or $(VERSIONS),15 18); do \
 		python3 tests/debezium/shared_publication.py $(or $(PILLION),$(BUILD)/debug/pillion) $$version; done
 
 capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/capture/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(filter-out 0 no false,$(RECORD)),--record,--live) \
 		$(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka)
 
 capture-takeover: ## Take over the file and slot of a Debezium connector that captures tables, under load
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/capture/takeover.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 schema-registry: ## Capture a table in Avro through Apicurio Registry, and read it with Confluent's Python client
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	tests/registry/run.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 
 ##@ Tests of the examples, the web console and deployments
@@ -267,28 +277,28 @@ newcomer: ## Follow the README to a first event and time each step; PILLION=prog
 	@python3 tests/newcomer/run.py $(if $(filter-out 0 no false,$(CLONE)),--clone,$(or $(PILLION),$(BUILD)/demo/pillion))
 
 outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java, SQLAlchemy, Django, Prisma; ONLY=go
-	$(CARGO) build --package pillion --package pillion-outbox-example
+	$(build-debug)
 	$(if $(ONLY),,$(CARGO) test --package pillion-outbox --features sqlx/runtime-tokio)
-	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
+	$(cargo-debug) test --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
 test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, and check their spans; fetches their libraries; ONLY=go
-	$(CARGO) build --package pillion
-	$(CARGO) test --package pillion-tests --test subscriptions -- --ignored workers::the_$(ONLY)
+	$(build-debug)
+	$(cargo-debug) test --test subscriptions -- --ignored workers::the_$(ONLY)
 	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)
 
 test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
-	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	@test -n "$(PILLION)" || $(build-debug)
 	tests/migration-tools/run.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(ONLY)
 
 trace-tests: ## Read the traces of the demo and of examples/polyglot-saga back from Jaeger; needs Go, Maven and Node.js
-	$(CARGO) build --package pillion --package pillion-saga --bins
+	$(build-debug)
 	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
 	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
 	$(call with,jaeger) python3 -B tests/tracing/polyglot_saga.py $(BUILD)/debug/pillion
 
 browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
-	$(CARGO) build --package pillion --package pillion-saga --bins
+	$(build-debug)
 	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
 	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
 	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))
@@ -315,7 +325,8 @@ bench: build-bench ## Benchmark the broker; PEERS=1 compares with Apache Kafka; 
 	@$(call with-if-asked,kafka) $(BENCH) suite --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_FLAGS)
 
 bench-compare: build-bench ## Compare with tuned Debezium and Apache Kafka: latency, backlog, broker, saga and memory; PEERS=0 for pillion alone; QUICK=1
-	$(CARGO) build --release --package pillion-saga --package pillion-tests --bin shop --example saga_load
+	$(CARGO) build --release --package pillion --package pillion-saga --bin shop
+	$(CARGO) build --release --package pillion --package pillion-tests --no-default-features --example saga_load
 	@$(if $(filter 0 no false,$(PEERS)),$(BENCH) compare --without-peers,$(call with,kafka debezium) $(BENCH) compare) \
 		--directory $(BUILD)/bench --saga-load $(BUILD)/release/examples/saga_load \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --seconds 1) $(BENCH_COMPARE_FLAGS)

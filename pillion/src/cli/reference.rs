@@ -17,10 +17,9 @@ fn check(page: &str, generated: &str) {
     let (before, rest) = current.split_once(BEGIN).expect("the page has the first marker");
     let (_, after) = rest.split_once(END).expect("the page has the second marker");
     let expected = format!("{before}{BEGIN}\n{}\n\n{END}{after}", generated.trim());
-    if std::env::var_os("REGENERATE").is_some() {
+    if current != expected {
+        assert!(std::env::var_os("REGENERATE").is_some(), "docs/{page} is out of date: run `make generated`");
         std::fs::write(path, expected).unwrap();
-    } else {
-        assert!(current == expected, "docs/{page} is out of date: run `make generated`");
     }
 }
 

@@ -6,7 +6,7 @@
 # fetch.sh finds or fetches each version. For a version older than the oldest supported, only the refusal is tested.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-cargo=${CARGO:-cargo}
+root=$here/../../..
 oldest=14
 
 failed=()
@@ -14,10 +14,11 @@ for version in "$@"; do
   binaries=$(bash "$here/fetch.sh" "$version")
   echo "== $("$binaries/postgres" --version)"
   if ((version < oldest)); then
-    tests=(--package pillion-cdc --test connector -- --ignored a_server_that_is_too_old)
+    tests=("$root/.ci/cargo-debug" test --test connector -- --ignored a_server_that_is_too_old)
   else
-    tests=(--package pillion-cdc --package pillion-tests --lib --test connector --test crashes ${ONLY:+"$ONLY"})
+    filter='(package(pillion-cdc) | package(pillion-tests)) & (kind(lib) | binary(=connector) | binary(=crashes))'
+    tests=("$root/.ci/test" named --filterset "$filter" ${ONLY:+"$ONLY"})
   fi
-  PILLION_POSTGRES_BINARIES=$binaries "$cargo" test --no-fail-fast "${tests[@]}" || failed+=("$version")
+  PILLION_POSTGRES_BINARIES=$binaries "${tests[@]}" || failed+=("$version")
 done
 ((${#failed[@]} == 0)) || { echo "failed: ${failed[*]}" >&2; exit 1; }

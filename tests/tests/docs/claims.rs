@@ -173,16 +173,3 @@ fn the_manual_teaches_only_the_generated_project() {
         }
     }
 }
-
-#[test]
-fn make_help_lists_every_target() {
-    let output = std::process::Command::new("make").arg("help").current_dir(root()).output().unwrap();
-    let help = String::from_utf8(output.stdout).unwrap();
-    let listed: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
-    let makefile = read("Makefile");
-    let is_target = |name: &&str| !name.starts_with('.') && !name.contains(char::is_whitespace);
-    let targets: Vec<&str> =
-        makefile.lines().filter_map(|line| Some(line.split_once(':')?.0)).filter(is_target).collect();
-    assert!(targets.contains(&"test"));
-    assert_eq!(listed, targets, "each target needs a description after `##`");
-}

@@ -3,7 +3,9 @@
 //! Each module is one rule: a checker from text to complaints, a test that the workspace has none, and a test that a
 //! bad snippet gets one. Invariant: nothing here reads anything but files that belong to the repository.
 
+mod builds;
 mod documents;
+mod guides;
 mod headers;
 mod keywords;
 mod layers;
