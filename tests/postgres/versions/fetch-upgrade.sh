@@ -2,6 +2,7 @@
 # Installs both versions of the upgrade tests from conda-forge, where src/programs.rs finds them. The builds of fetch.sh lack
 # pg_upgrade, and a distribution's patches can write a catalog that another source's build refuses.
 set -euo pipefail
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${POSTGRES_VERSIONS:-/var/tmp/pillion-postgres-versions}
 umask 022
 for version in 15 18; do
@@ -15,5 +16,12 @@ for version in 15 18; do
     echo "$cache is not writable. Set POSTGRES_VERSIONS to another directory." >&2
     exit 1
   fi
-  micromamba create --quiet --yes --always-copy --prefix "$prefix" --channel conda-forge "postgresql=$version"
+  lock=$here/upgrade-$version-linux-64.txt
+  if [[ $(uname -sm) == "Linux x86_64" ]]; then
+    packages=(--file "$lock")
+  else
+    # Another platform has other builds and dependencies, so only the version of PostgreSQL is fixed there.
+    packages=("$(grep -o '^postgresql=[^=]*' "$lock")")
+  fi
+  micromamba create --quiet --yes --always-copy --prefix "$prefix" --channel conda-forge "${packages[@]}"
 done

@@ -27,6 +27,13 @@ case $(uname -sm) in
   *) echo "no builds of PostgreSQL are known for $(uname -sm)" >&2; exit 2 ;;
 esac
 
+# `make test` uses these two versions, so a new minor release must not change its result. Other versions get the newest.
+case $version in
+  15) versions=15.20.0 ;;
+  18) versions=18.7.0 ;;
+  *) versions="[$version,$((version + 1)))" ;;
+esac
+
 echo "fetching PostgreSQL $version into $cache" >&2
 umask 022
 mkdir -p "$cache"
@@ -35,7 +42,7 @@ trap 'rm -rf "$work"' EXIT
 # Maven writes beside the POM, and the source tree may be read-only.
 cp "$here/pom.xml" "$work"
 cd "$work"
-mvn --batch-mode --quiet "-Dsystem=$system" "-Dversions=[$version,$((version + 1)))" "-DoutputDirectory=$work" \
+mvn --batch-mode --quiet "-Dsystem=$system" "-Dversions=$versions" "-DoutputDirectory=$work" \
   dependency:copy-dependencies >&2
 python3 -m zipfile -e ./*.jar .
 mkdir "$version"

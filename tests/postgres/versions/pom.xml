@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Programs of a PostgreSQL server as Maven has them (zonky's builds): the newest of the versions that
-     `-Dversions=[17,18)` names. Read by fetch.sh. -->
+<!-- Programs of a PostgreSQL server as Maven has them (zonky's builds): the version that `-Dversions` names, or
+     the newest in a range such as `[17,18)`. Read by fetch.sh. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>pillion</groupId>
@@ -14,4 +14,12 @@
       <version>${versions}</version>
     </dependency>
   </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.8.1</version>
+      </plugin>
+    </plugins>
+  </build>
 </project>
