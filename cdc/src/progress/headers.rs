@@ -1,11 +1,13 @@
 //! The headers of a progress record that decide what pruning deletes and what a recovery publishes.
 //!
 //! They are written and read together, and they change only through the methods of [`ProgressHeaders`], each of which
-//! is named after its event. A change takes effect in this process at once, and is stored with the next progress record.
+//! is named after its event. A change takes effect in this process at once. The next progress record stores the mark,
+//! the gap, the keyed tables and the anchor; samples and the search of joined tables are kept only in memory.
 //! docs/contributing/connector.md#terms defines the terms, with an example.
 //!
-//! `outbox.retention.ms` deletes only rows that the mark covers. Three events can extend the mark to rows that it did not
-//! cover: [`ProgressHeaders::started`], [`ProgressHeaders::recovering`] and [`ProgressHeaders::earlier_rows_gone`].
+//! `outbox.retention.ms` deletes only rows that the mark covers. [`ProgressHeaders::resume`] replaces the mark with the
+//! stored one. Three other events can extend it to rows that it did not cover: [`ProgressHeaders::started`],
+//! [`ProgressHeaders::recovering`] and [`ProgressHeaders::earlier_rows_gone`].
 
 use parking_lot::Mutex;
 use pillion_client::Header;
@@ -55,7 +57,7 @@ impl ProgressHeaders {
         self.gap.get()
     }
 
-    /// The anchor, whose fields are empty until there is a horizon or a published row.
+    /// The anchor, even if it has no horizon yet and is therefore not stored.
     pub(crate) fn anchor(&self) -> Anchor {
         self.anchor.get()
     }
@@ -132,7 +134,7 @@ impl ProgressHeaders {
         }
     }
 
-    /// A session starts with settings under which the connector may pass a row without publishing it.
+    /// A session starts with settings that keep no mark: `on.error=skip`, at-least-once delivery or table capture.
     pub(crate) fn started_without_mark(&self) {
         self.mark.set(None);
     }
@@ -149,7 +151,8 @@ impl ProgressHeaders {
         self.anchor.set(None);
     }
 
-    /// `auto.init` is about to recreate the lost slot of an at-least-once connector.
+    /// `auto.init` is about to recreate the lost slot of an at-least-once connector. The caller stores the gap in the
+    /// database.
     pub(crate) fn recreating_slot(&self, cause: String) {
         self.gap.accept(cause);
     }
@@ -211,8 +214,9 @@ impl ProgressHeaders {
         self.anchor.add_sample(sample);
     }
 
-    /// The watchdog has found that transaction `joined` was the last to add a table to the publication. If the horizon
-    /// precedes that transaction, it is returned, and does not advance until [`Self::joined_tables_searched`].
+    /// The watchdog has found that transaction `joined` was the last to add a table to the publication. If that join has
+    /// not been searched and a horizon precedes it, the horizon is returned, and does not advance until
+    /// [`Self::joined_tables_searched`].
     pub(crate) fn table_joined(&self, joined: u64) -> Option<Horizon> {
         self.anchor.hold_for_join(joined)
     }

@@ -19,17 +19,18 @@ pub(crate) type LetterPosition = (u64, u64);
 
 /// The mark of a connector. All fields are stored.
 ///
-/// The events named below are methods of [`ProgressHeaders`](super::headers::ProgressHeaders). `started` creates a mark,
-/// as does `recovering` for an empty broker, and `started_without_mark` removes it. A mark *restarts* when rows may have
-/// been skipped: at `snapshot_lost_position`, `polling_assumed_published`, `letters_lost`, and a `recovering` that may
-/// skip rows. It is *rebased* when `recovering` finds a server with another history.
+/// The events named below are methods of [`ProgressHeaders`](super::headers::ProgressHeaders). `resume` loads the stored
+/// mark. `started` creates one, as does `recovering` for an empty broker, and `started_without_mark` removes it. A mark
+/// *restarts* when rows may have been skipped: at `snapshot_lost_position`, `polling_assumed_published`, `letters_lost`,
+/// and a `recovering` that may skip rows. It is *rebased* when `recovering` finds a server with another history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// The first covered transaction, as an id with its epoch. It is set at creation. A restart or a rebase moves it,
-    /// and so does a recovery that publishes the rows of tables that have rejoined the publication.
+    /// The first covered transaction, as an id with its epoch. It is set at creation. A restart or a rebase moves it.
+    /// So does a recovery after tables have rejoined the publication, if `covers_all` is set and `has_joined` is not.
     pub(crate) since: i64,
-    /// Whether no table has an earlier row, or a snapshot publishes those too. It is set at creation or by
-    /// `earlier_rows_gone`. A restart clears it, and so does a rebase if `has_joined` is set.
+    /// Whether no table has an earlier row, or a snapshot publishes those too. A new mark has it if an initial
+    /// snapshot or a recovery publishes every row, and otherwise `earlier_rows_gone` sets it. A restart clears it, and so
+    /// does a rebase if `has_joined` is set.
     #[serde(rename = "has_snapshot", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) covers_all: bool,
     /// Whether a table has joined since, whose earlier rows are not covered. `pruning_found_join` sets it, and a rebase

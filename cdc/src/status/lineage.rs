@@ -17,8 +17,10 @@ pub(crate) enum Lineage {
     Unchecked,
     /// At this time, the database had every published transaction, or the connector could continue without the lost ones.
     ///
-    /// The stream sets it once it is verified and has caught up, and the watchdog renews the time at each check. A
-    /// recovery, or the examination after a failure, sets it when it finds that no published transaction is missing.
+    /// The stream sets it once it is verified and has caught up, or a short time after polling has begun, and the
+    /// watchdog renews the time at each check. A recovery, or the examination after a failure, sets it if no published
+    /// transaction is missing or if `on.gap=recover` continues without doubts. The examination also sets it without a
+    /// check if the stream failed at an unpublished row.
     Intact(Instant),
     /// Another process streams from the slot, and so has made the check. A standby sets it after it has waited for the
     /// slot for some time.
