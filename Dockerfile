@@ -30,19 +30,18 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; fi \
  && cargo build --profile "$PROFILE" --locked --package pillion \
  && cp "target/$PROFILE/pillion" /
-# This instruction runs in the stage `shop`, so only the targets that contain the shop compile it. A build context that
-# replaces this stage has no such instruction, and supplies the shop itself. Selecting both packages keeps the features
-# of their common dependencies, which Cargo then reuses.
-ONBUILD RUN --mount=type=cache,target=/usr/local/cargo/registry \
+# Only the targets that contain the shop compile it. BuildKit sets this argument to the name of the build's target.
+ARG TARGETSTAGE
+# Selecting both packages keeps the features of their common dependencies, so that Cargo can reuse most of those.
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
-    if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; quick=.ci/quick-librdkafka; fi \
+    case "$TARGETSTAGE" in default | pillion | testcontainers) exit 0 ;; esac \
+ && if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; quick=.ci/quick-librdkafka; fi \
  && $quick cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga --bin shop \
  && cp "target/$PROFILE/shop" /
 
-FROM programs AS shop
-
 FROM scratch AS binaries
-COPY --from=shop /pillion /shop /
+COPY --from=programs /pillion /shop /
 
 # The source of the libraries and CA certificates.
 FROM debian:bookworm-slim AS system
@@ -50,7 +49,7 @@ RUN apt-get update && apt-get install --yes --no-install-recommends ca-certifica
 COPY deploy/image-root.sh /
 
 FROM system AS saga-root
-RUN --mount=from=shop,source=shop,target=/shop bash /image-root.sh /image/saga /shop
+RUN --mount=from=programs,source=shop,target=/shop bash /image-root.sh /image/saga /shop
 
 FROM system AS pillion-root
 RUN --mount=from=programs,source=pillion,target=/pillion mkdir -p /image/data && bash /image-root.sh /image/pillion /pillion
