@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 build-demo = CFLAGS="-O0 -g0" .ci/quick-librdkafka $(CARGO) build --profile demo --package pillion --package pillion-saga
 # Every debug build goes through this script, so that Cargo compiles each crate once for all targets.
-cargo-debug = CARGO="$(CARGO)" .ci/cargo-debug
+cargo-debug = env CARGO="$(CARGO)" .ci/cargo-debug
 build-debug = $(cargo-debug) build --bins --examples
 # $(call update,NEW,FILE) replaces the file only if it differs, because Cargo rebuilds whatever includes a newer file.
 update = cmp -s $(1) $(2) || cp $(1) $(2)
@@ -76,7 +76,7 @@ generated: ## Regenerate the manual's reference and the dependency list; the ref
 	$(build-debug)
 	$(BUILD)/debug/pillion config keys --markdown > $(BUILD)/configuration.md
 	$(call update,$(BUILD)/configuration.md,docs/configuration.md)
-	REGENERATE=1 $(cargo-debug) test --lib cli::reference::
+	REGENERATE=1 CARGO="$(CARGO)" .ci/test named cli::reference::
 
 api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
 	@CARGO="$(CARGO)" .ci/test api
@@ -162,8 +162,7 @@ test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba 
 ##@ Longer tests of the connector and subscriptions
 .PHONY: test-postgres test-setups test-balances test-year test-patroni test-growth chaos-cdc chaos-saga broker-away capture-kills capture-migrations
 
-test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
-	$(build-debug)
+test-postgres: test-needs ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
 	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
 
 test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1

@@ -14,7 +14,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 pillion=${1:-${CARGO_TARGET_DIR:-$here/../../target}/debug/pillion}
 : "${KAFKA_RUN:?is not set. Run this script through: tests/peers/with.sh kafka --}"
-[[ -x $pillion ]] || { echo "$pillion is not there: cargo build --package pillion, or name the program" >&2; exit 2; }
+[[ -x $pillion ]] || { echo "$pillion is not there: .ci/cargo-debug build --bins --examples, or name the program" >&2; exit 2; }
 
 work=$(mktemp -d)
 data=$work/data

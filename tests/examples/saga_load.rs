@@ -1,4 +1,4 @@
-//! Measures the example saga: `cargo run --release -p pillion-tests --example saga_load [ORDERS] [RATE] [STYLE]`.
+//! Measures the example saga: `saga_load [ORDERS] [RATE] [STYLE]`. `make bench-compare` builds it.
 //!
 //! First as many orders as go through, of which only so many are under way at a time, until the last one's mail is sent, and what of the processor each process took for
 //! one; then so many a second, with the time from the request until the order service knows that the mail is sent. Spans

@@ -168,7 +168,7 @@ def main():
     if "KAFKA_RUN" not in os.environ:
         sys.exit("KAFKA_RUN is not set. Run `make outgrow`, which fetches Kafka and sets it.")
     if not os.path.exists(arguments.pillion):
-        sys.exit(f"{arguments.pillion} is not there: cargo build --package pillion, or name the program")
+        sys.exit(f"{arguments.pillion} is not there: .ci/cargo-debug build --bins --examples, or name the program")
     folder = tempfile.mkdtemp(prefix="pillion-outgrow-")
     os.chmod(folder, 0o755)
     outcome, this = 1, None

@@ -20,7 +20,7 @@ const LINES_KEPT: usize = 5_000;
 /// The lines that a failure shows.
 const LINES_SHOWN: usize = 200;
 
-const BUILD_ADVICE: &str = "run `cargo build --workspace --all-targets` first";
+const BUILD_ADVICE: &str = "run `.ci/cargo-debug build --all-targets` first";
 
 /// A running program.
 pub struct Program {
