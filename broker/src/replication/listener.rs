@@ -52,7 +52,14 @@ struct Listener {
 }
 
 /// Serves `socket` until the future is dropped, which also aborts its connections.
-pub(crate) async fn serve(socket: TcpListener, service: Arc<dyn PeerService>) {
+///
+/// The future is boxed so that the leader's send loop is compiled in this crate, at its optimization level. An `async fn`
+/// is compiled in the crate that polls or spawns it, which here would be the binary.
+pub(crate) fn serve(socket: TcpListener, service: Arc<dyn PeerService>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(accept_connections(socket, service))
+}
+
+async fn accept_connections(socket: TcpListener, service: Arc<dyn PeerService>) {
     let listener =
         Arc::new(Listener { service, permits: Semaphore::new(CONNECTIONS_MAX), warnings: WarningRate::default() });
     let mut connections = JoinSet::new();
