@@ -21,10 +21,10 @@ fn packages_with_features(selection: &[&str]) -> BTreeSet<String> {
     let mut command = Command::new(env!("CARGO"));
     command.args(["tree", "--locked", "--edges=normal,build", "--prefix=none", "--format={p} {f}"]);
     command.args(selection.iter().map(|package| format!("--package={package}")));
-    let output = command.current_dir(root()).output().unwrap();
+    let output = command.current_dir(root()).output().expect("Cargo can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 
-    let tree = String::from_utf8(output.stdout).unwrap();
+    let tree = String::from_utf8_lossy(&output.stdout);
     tree.lines().map(|line| line.trim_end_matches("(*)").trim_end().to_owned()).collect()
 }
 

@@ -10,9 +10,13 @@ const SCREEN_COLUMNS: usize = 80;
 const SCREEN_LINES: usize = 24;
 
 fn make(target: &str) -> String {
-    let output = Command::new("make").args(["--no-print-directory", target]).current_dir(root()).output().unwrap();
+    let output = Command::new("make")
+        .args(["--no-print-directory", target])
+        .current_dir(root())
+        .output()
+        .expect("make can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// The targets in a help text. The continuation of a description is indented further, and is skipped.
