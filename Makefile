@@ -76,7 +76,7 @@ generated: ## Regenerate the manual's reference and the dependency list; the ref
 	$(build-debug)
 	$(BUILD)/debug/pillion config keys --markdown > $(BUILD)/configuration.md
 	$(call update,$(BUILD)/configuration.md,docs/configuration.md)
-	REGENERATE=1 CARGO="$(CARGO)" .ci/test named cli::reference::
+	REGENERATE=1 $(cargo-debug) test --tests --quiet -- cli::reference::
 
 api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
 	@CARGO="$(CARGO)" .ci/test api
