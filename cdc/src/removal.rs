@@ -135,6 +135,10 @@ impl Removal {
                 .losses
                 .push("the record of delivered events; a new subscription would receive them again".to_owned());
         }
+        let aside = TableName { name: format!("{}_aside", events.name), ..events.clone() };
+        if self.value(&format!("SELECT to_json(to_regclass({}) IS NOT NULL)", literal(&aside.quoted()))).await? {
+            self.add_rows(&aside, "received events that are set aside for lack of a handler").await?;
+        }
         self.add_rows(&events, "received events that no handler has taken").await
     }
 

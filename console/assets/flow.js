@@ -2,11 +2,13 @@
 
 import { button } from "./dialog.js";
 import { h, href, keyedList, nameLink, setChildren, setText, svg } from "./dom.js";
+import { handlerTable, typesByName } from "./eventtypes.js";
 import { flowGraph } from "./flowgraph.js";
 import { fetchJson } from "./server.js";
 
 const LINES_MAX = 1_500;
 const TOPICS_NAMED = 3;
+const OPEN_TYPES_MAX = 12;
 // The same width as in the style sheet, which stacks the columns and names the topics in place of the lines.
 const narrow = matchMedia("(max-width: 760px)");
 
@@ -15,7 +17,10 @@ export function flowPicture() {
   const canvas = svg("svg", { "aria-hidden": "true" });
   const picture = h("div", { class: "picture" }, canvas, columns.map((one) => one.element));
   const note = h("p", { class: "soft" });
-  const element = h("section", { class: "card flow", "aria-label": "Flow of events", hidden: true }, picture, note);
+  const handlers = handlerTable();
+  const typesTitle = h("summary");
+  const types = h("details", { class: "types", hidden: true }, typesTitle, handlers.element);
+  const element = h("section", { class: "card flow", "aria-label": "Flow of events", hidden: true }, picture, note, types);
   const latest = { flow: null, seen: null, error: null, lines: [] };
   let isExpanded = false;
   let nextRead = 0;
@@ -32,6 +37,7 @@ export function flowPicture() {
     const { flow, seen, error } = latest;
     setText(note, error ?? remark(flow));
     element.hidden = !error && !flow?.topics.length && !seen.connectors.length && !seen.subscriptions.length;
+    showTypes(seen.subscriptions);
     if (!flow) return;
     const rowsMax = narrow.matches ? 5 : 24;
     const graph = flowGraph(flow, seen, isExpanded ? Infinity : rowsMax);
@@ -39,6 +45,16 @@ export function flowPicture() {
     columns.forEach((one, index) => one.update(graph.columns[index], graph.omitted[index]));
     latest.lines = graph.lines;
     redraw();
+  }
+
+  function showTypes(subscriptions) {
+    const rows = typesByName(subscriptions);
+    // A long table would push the rest of the overview out of sight.
+    if (types.hidden) types.open = rows.length <= OPEN_TYPES_MAX;
+    types.hidden = rows.length === 0;
+    const isPartial = subscriptions.some((one) => one.hasMoreTypes);
+    setText(typesTitle, isPartial ? "Event types (each subscription's page lists more)" : "Event types");
+    handlers.update(rows);
   }
 
   async function read() {

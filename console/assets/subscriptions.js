@@ -3,6 +3,7 @@
 import { command, notices, operand } from "./command.js";
 import { NO_EVENT_ACTIONS, button, openForm, readOnly } from "./dialog.js";
 import { Table, Tiles, breakable, facts, h, heading, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
+import { typeTable } from "./eventtypes.js";
 import { count, duration, several, subscriptionState } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
 import { keyLink, waitingList } from "./waiting.js";
@@ -42,14 +43,16 @@ export function subscription(name, { allowEventActions }) {
   const pending = waitingList({ path: "api/subscription/events", name, table, order: "oldest", empty: "No event is pending." });
   const retryAll = button("Retry all", () => openRetryForm(send));
   retryAll.hidden = true;
+  const types = typeTable();
+  const typeSection = h("div", { hidden: true }, h("h2", { id: "types" }, "Event types"), types.element);
   const events = h("div", { class: "events spaced", hidden: true }, h("h2", {}, "Failing events"), failing, none, more, h("h2", { id: "pending" }, "Pending events"), pending.element);
   const element = h("div", {}, heading(name, { parent: link("Subscriptions", "subscriptions"), actions: allowEventActions ? retryAll : readOnly(NO_EVENT_ACTIONS) }),
-    problems, tiles.element, events, h("h2", {}, "Delivery"), source);
+    problems, tiles.element, events, typeSection, h("h2", {}, "Delivery"), source);
 
   async function update() {
     const seen = await fetchJson("api/subscription", { name });
     const notes = [
-      seen.state === "full" && "The table has reached max.pending. New events stay in their topics until workers take some.",
+      seen.state === "full" && "The table has reached max.pending, or too many events are set aside. New events stay in their topics until workers take some.",
       seen.state === "standby" && "Another process, or the replica set's leader, delivers the events.",
       seen.missingTopics?.length && `These topics do not exist: ${seen.missingTopics.join(", ")}`,
       seen.hasDeniedTopics && "The topics that an ACL denies you, and their events, are not shown.",
@@ -63,6 +66,8 @@ export function subscription(name, { allowEventActions }) {
     tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");
     setChildren(source, [facts([["Topics", seen.topics?.join(", ")], ["Topic pattern", seen.topicsPattern], ["Database", seen.database],
       ["Table", seen.table], ["Lag", link(seen.group, "group", seen.group)]])]);
+    typeSection.hidden = !seen.types?.length;
+    types.update(seen.types ?? []);
     const listed = seen.failingEvents ?? [];
     events.hidden = !seen.failingEvents || seen.pending == null;
     retryAll.hidden = listed.length === 0;
@@ -123,6 +128,6 @@ function openRetryForm(send, event) {
 }
 
 function openDiscardForm(send, event) {
-  const content = [h("p", {}, "The event is deleted without being handled, and later events with its key proceed. Its record stays in the topic."), eventFacts(event)];
+  const content = [h("p", {}, "The event is deleted without being handled, and later events with its key proceed. Its timeline can redeliver it while the topic has its record."), eventFacts(event)];
   openForm({ title: "Discard this event", content, action: "Discard event", isDangerous: true, submit: () => send("discard", event.seq) });
 }

@@ -1,12 +1,21 @@
 // What happened to a key, an event or a trace.
 
 import { command, operand } from "./command.js";
-import { h, heading, link, tag } from "./dom.js";
+import { button, openForm } from "./dialog.js";
+import { facts, h, heading, link, tag } from "./dom.js";
 import { count, several, time } from "./format.js";
-import { fetchJson, refresh } from "./server.js";
+import { fetchJson, post, refresh } from "./server.js";
 import { traceLink } from "./traces.js";
 
 const tones = { passed: "good", delivered: "good", replayed: "good", dismissed: "", failing: "bad", "dead-lettered": "bad", open: "bad" };
+const outcomes = {
+  handled: ["handled", "good"],
+  "being-handled": ["being handled", "warn"],
+  "set-aside": ["no handler, set aside", ""],
+  ignored: ["no handler, ignored", ""],
+  discarded: ["discarded", "warn"],
+  taken: ["taken", "good"],
+};
 const labels = { "dead-letter": "dead letter", scheduled: "scheduled", outbox: "not found in topics" };
 
 export function timeline(term, settings) {
@@ -46,7 +55,26 @@ function entry(event, settings) {
       kind === "dead-letter" ? link(label, "topic", source, "dead-letters") : label),
     h("code", { class: event.error && "bad" }, event.error ?? event.summary),
     h("div", { class: "soft" }, lookup("Key", event.key), lookup("Id", event.id), lookup("Trace", traceId), trace.href && trace),
-    event.consumers.map((one) => h("div", {}, tag(one.state, tones[one.state] ?? "warn"),
-      h("span", {}, `${one.kind.replace("-", " ")} `, one.state === "delivered" ? one.name : link(one.name, one.kind === "subscription" ? one.kind : "group", one.name)),
-      one.detail && h("span", { class: "soft" }, one.detail))));
+    event.consumers.map((one) => consumer(event, one, settings)));
+}
+
+function consumer(event, one, { allowEventActions }) {
+  const isSubscription = one.kind === "subscription";
+  const mayRedeliver = allowEventActions && isSubscription && one.state === "passed" && one.outcome !== "set-aside";
+  return h("div", {}, tag(...(outcomes[one.outcome] ?? [one.state, tones[one.state] ?? "warn"])),
+    h("span", {}, `${one.kind.replace("-", " ")} `, one.state === "delivered" ? one.name : link(one.name, isSubscription ? one.kind : "group", one.name)),
+    one.detail && h("span", { class: "soft" }, one.detail),
+    mayRedeliver && button("Redeliver", () => openRedeliverForm(event, one), "quiet"));
+}
+
+function openRedeliverForm(event, { name, outcome }) {
+  const effect = ["ignored", "discarded"].includes(outcome) ? "It has not handled the event." : "If it has handled the event, its handler runs a second time.";
+  const content = [h("p", {}, `Only ${name} gets this event again. ${effect}`), facts([["Type", event.eventType], ["Key", event.key], ["ID", event.id]])];
+  async function submit() {
+    const done = await post("api/subscription/redeliver", { name, topic: event.source, partition: event.partition, offset: event.offset });
+    if (!done.hasHandler) return `Nothing was changed, because ${name} ignores this type. Start a worker with a handler for it first.`;
+    if (done.count === 0) return "Nothing was changed, because the event is still waiting.";
+    refresh();
+  }
+  openForm({ title: "Redeliver this event", content, action: "Redeliver event", isDangerous: outcome === "handled", submit });
 }

@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 35] = [
+static ASSETS: [Asset; 36] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
@@ -61,6 +61,7 @@ static ASSETS: [Asset; 35] = [
     script!("deadletters.js"),
     script!("dialog.js"),
     script!("dom.js"),
+    script!("eventtypes.js"),
     script!("flow.js"),
     script!("flowgraph.js"),
     script!("format.js"),

@@ -10,8 +10,13 @@ use axum::http::{HeaderMap, Version};
 use crate::options::ConsoleOptions;
 
 /// The routes that the setting opens.
-pub(crate) const PATHS: [&str; 4] =
-    ["/api/subscription/retry", "/api/subscription/discard", "/api/dead-letters/replay", "/api/dead-letters/dismiss"];
+pub(crate) const PATHS: [&str; 5] = [
+    "/api/subscription/retry",
+    "/api/subscription/discard",
+    "/api/subscription/redeliver",
+    "/api/dead-letters/replay",
+    "/api/dead-letters/dismiss",
+];
 
 /// The requests that may use [`PATHS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

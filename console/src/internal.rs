@@ -97,6 +97,12 @@ pub struct Subscription {
     pub failing: Option<u64>,
     /// The age of the oldest pending event.
     pub oldest_age_ms: Option<u64>,
+    /// Its event types, if the user may see them. Those with a handler come first.
+    #[serde(default)]
+    pub types: Vec<pillion_cdc::internal::subscription::EventType>,
+    /// Whether a limit has left out some of the types.
+    #[serde(default)]
+    pub has_more_types: bool,
     /// Messages for an operator.
     pub problems: Vec<String>,
 }

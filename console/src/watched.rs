@@ -138,6 +138,11 @@ impl Watched {
         Some(self.parts.read().stuck_time).filter(|time| !time.is_zero())
     }
 
+    /// Whether the viewer may see the names of event types. They are users' data, and their topics are not known.
+    pub(crate) fn shows_event_types(&self) -> bool {
+        self.permits(Role::Operator) && !self.viewer().denied().hides(None)
+    }
+
     /// A broker is about to be started.
     pub fn broker_is_coming(&self) {
         self.parts.write().is_broker_coming = true;

@@ -40,6 +40,9 @@ pub(crate) const SUBSCRIPTION: Profile = Profile {
     settings: &[ALL_ROWS, NO_JIT],
     ..BASE
 };
+/// A redelivery or a reset acts on any number of events in one transaction.
+pub(crate) const SUBSCRIPTION_BULK: Profile =
+    Profile { statement: Some(1_800_000), deadline: Duration::from_secs(3600), ..SUBSCRIPTION };
 /// A queue's statistics are often stale, so the planner is left only the indexes. The cost that it gives to a disabled
 /// sort would turn on JIT compilation. The lock timeout is below `deadlock_timeout`, to give way to a migration.
 pub(crate) const TIMERS: Profile = Profile {

@@ -67,13 +67,16 @@ pub(super) struct Identity<'a> {
 
 impl<'a> Identity<'a> {
     pub(super) fn of(record: &'a ConsumedRecord, config: &SubscriptionConfig) -> Self {
-        let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
-        let event_type = header(record, "type").or_else(|| header(record, "eventType"));
+        let (id, event_type) = (Self::id_of(record, config), type_header(record));
         let hash = match id {
             Some(id) if config.id_header.is_some() => event_hash(record, id, event_type),
             _ => record_hash(record),
         };
         Self { id, event_type, hash }
+    }
+
+    pub(super) fn id_of(record: &'a ConsumedRecord, config: &SubscriptionConfig) -> Option<&'a [u8]> {
+        header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty())
     }
 }
 
@@ -187,6 +190,15 @@ fn record_hash(record: &ConsumedRecord) -> Uuid {
     let numbers = [record.partition.into(), record.offset, record.timestamp_ms].map(i64::to_be_bytes);
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     digest(&[Some(record.topic.as_bytes()), Some(numbers.as_flattened()), key, value, header(record, "id")])
+}
+
+/// The name under which workers request a record: its type, or else its topic.
+pub(super) fn type_name(record: &ConsumedRecord) -> &[u8] {
+    type_header(record).filter(|name| !name.is_empty() && text(name).is_some()).unwrap_or(record.topic.as_bytes())
+}
+
+fn type_header(record: &ConsumedRecord) -> Option<&[u8]> {
+    header(record, "type").or_else(|| header(record, "eventType"))
 }
 
 /// The size that `max.record.bytes` limits.

@@ -116,6 +116,11 @@ impl SubscriptionConfig {
         format!("pillion-subscription-{}", self.name)
     }
 
+    /// Whether it recognizes an event that is published again.
+    pub fn skips_repeats(&self) -> bool {
+        self.id_header.is_some()
+    }
+
     /// A test of whether the subscription includes a topic.
     pub fn topic_filter(&self) -> impl Fn(&str) -> bool + use<> {
         let selection = regex_lite::Regex::new(&self.selection());

@@ -1,6 +1,7 @@
 //! A connection to a subscription's database, and the check of its tables.
 //!
 //! Every call is one round trip and one transaction, so it works through a pooler and a frozen process holds no lock.
+//! Only a redelivery and a reset keep a transaction open between calls.
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -10,9 +11,12 @@ use tokio_postgres::types::{ToSql, Type};
 use super::config::SubscriptionConfig;
 use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
-use super::schema::{self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES};
-use crate::postgres::profile::SUBSCRIPTION;
-use crate::postgres::quoting::{literal, shell_word};
+use super::schema::{
+    self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TYPE_FUNCTIONS, TYPE_SEQUENCE,
+    TYPE_TABLES, TYPES_REVISION,
+};
+use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
+use crate::postgres::quoting::{identifier, literal, shell_word};
 use crate::postgres::{Control, ControlError, ask};
 use crate::setup::service::PROJECT_SCHEMA;
 
@@ -29,6 +33,8 @@ pub async fn apply(config: &SubscriptionConfig, sql: &str) -> Result<()> {
 pub(super) struct Database<'a> {
     control: Control,
     pub(super) config: &'a SubscriptionConfig,
+    /// Whether the objects for event types were installed when [`open`](Self::open) began.
+    pub(super) has_types: bool,
 }
 
 /// A table or function that exists.
@@ -45,10 +51,13 @@ struct Object {
 impl<'a> Database<'a> {
     /// Connects, and checks the tables and functions. `may_create` creates the missing ones, and updates old ones.
     pub(super) async fn open(config: &'a SubscriptionConfig, may_create: bool) -> Result<Self> {
-        let database = Self::connect(config).await?;
+        let mut database = Self::connect(config).await?;
         let SubscriptionConfig { name, table, .. } = config;
         let objects = database.objects().await?;
-        let mut expected = TABLES.iter().chain(&FUNCTIONS).map(|suffix| format!("{}{suffix}", table.name));
+        database.has_types = objects.iter().any(|object| object.revision >= Some(TYPES_REVISION));
+        let for_types = TYPE_TABLES.iter().chain(&TYPE_FUNCTIONS).filter(|_| database.has_types);
+        let mut expected =
+            TABLES.iter().chain(&FUNCTIONS).chain(for_types).map(|suffix| format!("{}{suffix}", table.name));
         match expected.find(|expected| objects.iter().all(|object| object.name != *expected)) {
             Some(missing)
                 if missing == table.name
@@ -85,24 +94,7 @@ impl<'a> Database<'a> {
             }
             None => {}
         }
-        // A restore creates the keys after it has loaded the rows.
-        if let Some(Object { name, .. }) = objects.iter().find(|object| object.lacks_key) {
-            let fix = "If the database is being restored, wait; otherwise add the key again";
-            return Err(Unavailable(format!("{}.{name} has no primary key. {fix}", table.schema)));
-        }
-        if let Some(denied) = objects.iter().find(|object| !object.is_granted) {
-            let role: String = database.value("SELECT to_json(current_user)").await?;
-            let grants = schema::grants(table, &role, false).join(" ");
-            let object = format!("{}.{}", table.schema, denied.name);
-            return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
-        }
-        if let Some(Object { name, .. }) = objects.iter().find(|object| object.hides_rows) {
-            let fix = "Disable it and revoke other roles' privileges instead, or give this role BYPASSRLS";
-            return Err(Fatal(format!(
-                "row-level security on {}.{name} applies to pillion's role. {fix}",
-                table.schema
-            )));
-        }
+        database.check_access(&objects).await?;
         let query = format!("SELECT to_json(name) FROM {}", database.name("_owner"));
         match database.value::<Option<String>>(&query).await? {
             Some(owner) if owner != *name => Err(Fatal(format!(
@@ -115,9 +107,58 @@ impl<'a> Database<'a> {
         }
     }
 
+    /// Fails unless pillion's role can use all of these objects.
+    async fn check_access(&self, objects: &[Object]) -> Result<()> {
+        let table = &self.config.table;
+        // A restore creates the keys after it has loaded the rows.
+        if let Some(Object { name, .. }) = objects.iter().find(|object| object.lacks_key) {
+            let fix = "If the database is being restored, wait; otherwise add the key again";
+            return Err(Unavailable(format!("{}.{name} has no primary key. {fix}", table.schema)));
+        }
+        if let Some(denied) = objects.iter().find(|object| !object.is_granted) {
+            let role: String = self.value("SELECT to_json(current_user)").await?;
+            let mut grants = schema::grants(table, &role, false);
+            grants.extend(schema::type_grants(table, &role).into_iter().filter(|_| self.has_types));
+            let (object, grants) = (format!("{}.{}", table.schema, denied.name), grants.join(" "));
+            return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
+        }
+        if let Some(Object { name, .. }) = objects.iter().find(|object| object.hides_rows) {
+            let fix = "Disable it and revoke other roles' privileges instead, or give this role BYPASSRLS";
+            return Err(Fatal(format!(
+                "row-level security on {}.{name} applies to pillion's role. {fix}",
+                table.schema
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails unless the objects for event types are installed.
+    pub(super) fn require_types(&self) -> Result<()> {
+        if self.has_types {
+            return Ok(());
+        }
+        let SubscriptionConfig { name, table, .. } = self.config;
+        let command = if table.schema == PROJECT_SCHEMA { "setup" } else { "subscription init" };
+        Err(Fatal(format!(
+            "an earlier release has installed the functions of {table}. Run `pillion {command} {name} --apply` with an \
+             administrator's database URL first"
+        )))
+    }
+
     /// Whether a function has an older revision than this version installs.
     pub(super) async fn is_outdated(&self) -> Result<bool> {
-        Ok(self.objects().await?.iter().filter_map(|object| object.revision).any(|revision| revision < REVISION))
+        let query = format!(
+            "SELECT to_json(count(*) > 0) FROM pg_proc
+             WHERE proname IN ({}) AND pronamespace = to_regnamespace({}) AND {INSTALLED_REVISION} < {REVISION}",
+            self.names(&FUNCTIONS),
+            literal(&identifier(&self.config.table.schema))
+        );
+        self.value(&query).await
+    }
+
+    /// A list of literals with the unqualified names that have these suffixes.
+    fn names(&self, suffixes: &[&str]) -> String {
+        Vec::from_iter(suffixes.iter().map(|suffix| literal(&format!("{}{suffix}", self.config.table.name)))).join(", ")
     }
 
     /// The SQL name of the table or function with this suffix.
@@ -127,7 +168,16 @@ impl<'a> Database<'a> {
 
     /// Runs statements whose last row has one JSON value. No row counts as null.
     pub(super) async fn value<T: DeserializeOwned>(&self, statements: &str) -> Result<T> {
-        let rows = bounded(ask(self.control.client(), &format!("{SUBSCRIPTION} {statements}"))).await?;
+        self.value_with(&SUBSCRIPTION, statements).await
+    }
+
+    /// As [`value`](Self::value), for statements whose time depends on the number of events that a user has chosen.
+    pub(super) async fn bulk_value<T: DeserializeOwned>(&self, statements: &str) -> Result<T> {
+        self.value_with(&SUBSCRIPTION_BULK, statements).await
+    }
+
+    async fn value_with<T: DeserializeOwned>(&self, profile: &Profile, statements: &str) -> Result<T> {
+        let rows = bounded(profile, ask(self.control.client(), &format!("{profile} {statements}"))).await?;
         let text = rows.last().and_then(|row| row.get(0)).filter(|text| !text.is_empty());
         serde_json::from_str(text.unwrap_or("null"))
             .map_err(|error| Fatal(format!("the tables of {} have been altered: {error}", self.config.table)))
@@ -139,11 +189,12 @@ impl<'a> Database<'a> {
     }
 
     pub(super) async fn call(&self, query: &str, parameters: &[(&(dyn ToSql + Sync), Type)]) -> Result<Row> {
-        bounded(async { Ok(self.control.client().query_typed_one(query, parameters).await?) }).await
+        bounded(&SUBSCRIPTION, async { Ok(self.control.client().query_typed_one(query, parameters).await?) }).await
     }
 
     pub(super) async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
-        let database = Self { control: bounded(Control::connect(&config.postgres)).await?, config };
+        let control = bounded(&SUBSCRIPTION, Control::connect(&config.postgres)).await?;
+        let database = Self { control, config, has_types: false };
         let query = "SELECT json_build_array(current_setting('server_encoding'), current_setting('transaction_read_only')::bool)";
         let (encoding, is_read_only): (String, bool) = database.value(query).await?;
         match encoding.as_str() {
@@ -171,9 +222,6 @@ impl<'a> Database<'a> {
     /// Refuses another format. A missing comment is accepted, because some schema dumps omit comments.
     async fn objects(&self) -> Result<Vec<Object>> {
         let table = &self.config.table;
-        let names = |suffixes: &[&str]| {
-            suffixes.iter().map(|suffix| literal(&format!("{}{suffix}", table.name))).collect::<Vec<_>>().join(", ")
-        };
         let query = format!(
             "SELECT name, comment, lacks_key, hides_rows, revision,
                 is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
@@ -189,11 +237,15 @@ impl<'a> Database<'a> {
                 UNION ALL
                 SELECT relname, relnamespace, NULL,
                     has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false, false, NULL
-                FROM pg_class WHERE relkind = 'S' AND relname = {}
+                FROM pg_class WHERE relkind = 'S' AND relname IN ({})
+                UNION ALL
+                SELECT proname, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL
+                FROM pg_proc WHERE proname IN ({})
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
-            names(&TABLES),
-            names(&FUNCTIONS),
-            names(&[SEQUENCE]),
+            self.names(&[&TABLES[..], &TYPE_TABLES].concat()),
+            self.names(&FUNCTIONS),
+            self.names(&[SEQUENCE, TYPE_SEQUENCE]),
+            self.names(&TYPE_FUNCTIONS),
             literal(&table.schema)
         );
         let objects: Vec<Object> = self.rows(&query).await?;
@@ -207,9 +259,9 @@ impl<'a> Database<'a> {
     }
 }
 
-async fn bounded<T>(request: impl Future<Output = Result<T, ControlError>>) -> Result<T> {
-    match tokio::time::timeout(SUBSCRIPTION.deadline, request).await {
+async fn bounded<T>(profile: &Profile, request: impl Future<Output = Result<T, ControlError>>) -> Result<T> {
+    match tokio::time::timeout(profile.deadline, request).await {
         Ok(response) => Ok(response?),
-        Err(_) => Err(Unavailable(format!("PostgreSQL has not responded for {} s", SUBSCRIPTION.deadline.as_secs()))),
+        Err(_) => Err(Unavailable(format!("PostgreSQL has not responded for {} s", profile.deadline.as_secs()))),
     }
 }

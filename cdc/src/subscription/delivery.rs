@@ -11,10 +11,12 @@ use pillion_trace_context::{causes, conventions};
 use super::batch::{Batch, batch_anchor, record_anchor, record_bytes};
 use super::config::SubscriptionConfig;
 use super::database::Database;
+use super::deferred::Deferred;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position, Start};
 use super::reader::{Reader, batch_bytes};
 use super::store::Store;
+use super::types::EventTypes;
 
 /// After an error it must be dropped, because its positions may differ from the stored ones.
 pub(super) struct Delivery<'a> {
@@ -24,6 +26,8 @@ pub(super) struct Delivery<'a> {
     tracer: Option<RecordTracer>,
     /// Sorted by topic and index, as in the consumer.
     partitions: Vec<Partition>,
+    /// The consumer has passed these records, so they must be written before any later position is stored.
+    deferred: Deferred,
 }
 
 struct Partition {
@@ -38,6 +42,8 @@ struct Partition {
 pub(super) struct Counts {
     pub(super) delivered: u64,
     pub(super) duplicates: u64,
+    /// The records that wait for the next write.
+    pub(super) deferred: u64,
 }
 
 impl<'a> Delivery<'a> {
@@ -57,15 +63,16 @@ impl<'a> Delivery<'a> {
         reader.consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
         let partitions = stored.into_iter().map(|(log, position)| Partition { log, position, is_unverified: true });
         let tracer = telemetry::record_tracer_provider().map(|it| it.tracer(conventions::scope("pillion-cdc")));
-        let mut delivery = Self { config, store, reader, tracer, partitions: partitions.collect() };
+        let mut delivery =
+            Self { config, store, reader, tracer, partitions: partitions.collect(), deferred: Deferred::default() };
         for index in 0..delivery.partitions.len() {
             delivery.seek(index).await?;
         }
         Ok(delivery)
     }
 
-    /// Waits briefly for records, and delivers them.
-    pub(super) async fn poll(&mut self) -> Result<Counts> {
+    /// Waits briefly for records, and delivers them. Those that no worker wants may wait for [`flush`](Self::flush).
+    pub(super) async fn poll(&mut self, types: &EventTypes) -> Result<Counts> {
         let polled = self.reader.poll().await;
         if has_changed_source(&self.reader.consumer) {
             return Err(SubscriptionError::Changed);
@@ -78,7 +85,12 @@ impl<'a> Delivery<'a> {
             {
                 Vec::new()
             }
-            polled => polled.map_err(|error| self.explain(error))?,
+            Err(error) => {
+                // The advice to skip an unreadable record must not skip the earlier ones.
+                self.write(&[], false).await?;
+                return Err(self.explain(error));
+            }
+            Ok(records) => records,
         };
         records.retain(|record| {
             !restarted.iter().any(|log| log.partition == record.partition && *log.topic == *record.topic)
@@ -86,7 +98,10 @@ impl<'a> Delivery<'a> {
         let mut records = self.verify(&records).await?;
         let oversized = records.iter().position(|(_, record)| record_bytes(record) > self.config.record_bytes_max);
         let rest = records.split_off(oversized.unwrap_or(records.len()));
-        let counts = if records.is_empty() { Counts::default() } else { self.write(&records, rest.is_empty()).await? };
+        if rest.is_empty() && self.deferred.try_add(&records, types, batch_bytes() / 2) {
+            return Ok(Counts { deferred: records.len() as u64, ..Counts::default() });
+        }
+        let counts = self.write(&records, rest.is_empty()).await?;
         match rest.first() {
             Some((_, record)) => {
                 let cause = format!("has {} bytes", record_bytes(record));
@@ -106,8 +121,9 @@ impl<'a> Delivery<'a> {
         self.reader.end_fetch_turn();
     }
 
-    /// Stores the positions that only markers or aborted records have advanced.
-    pub(super) async fn flush(&mut self) -> Result<()> {
+    /// Writes the deferred records, and stores the positions that only markers or aborted records have advanced.
+    pub(super) async fn flush(&mut self) -> Result<Counts> {
+        let counts = self.write(&[], true).await?;
         let mut moved = Vec::new();
         for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.reader.consumer)) {
             if let Some(offset) =
@@ -117,11 +133,12 @@ impl<'a> Delivery<'a> {
                 moved.push(&partition.position);
             }
         }
-        match moved.is_empty() {
-            true => self.store.check_token().await?,
-            false => drop(self.store.deliver(Batch::default(), &moved, None).await?),
+        if !moved.is_empty() {
+            self.store.deliver(Batch::default(), &moved, None).await?;
+        } else if counts.delivered + counts.duplicates == 0 {
+            self.store.check_token().await?;
         }
-        Ok(())
+        Ok(counts)
     }
 
     /// Whether it has read the records that the logs had at its start.
@@ -178,8 +195,15 @@ impl<'a> Delivery<'a> {
         Ok(accepted)
     }
 
-    /// If these are all the records of the poll (`is_whole`), the positions also pass the markers that follow them.
+    /// Writes the deferred records and these. If these are all the records of the poll (`is_whole`), the positions also
+    /// pass the markers that follow them.
     async fn write(&mut self, records: &[(usize, &ConsumedRecord)], is_whole: bool) -> Result<Counts> {
+        let deferred = self.deferred.take();
+        let records =
+            Vec::from_iter(deferred.iter().map(|(index, record)| (*index, record)).chain(records.iter().copied()));
+        if records.is_empty() {
+            return Ok(Counts::default());
+        }
         // A batch is copied several times on its way, so a large one waits for its turn.
         let is_large = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>() > 2 * batch_bytes();
         let temporary =
@@ -188,7 +212,7 @@ impl<'a> Delivery<'a> {
             self.reader.take_turn().await;
         }
         let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
-        for &(index, record) in records {
+        for &(index, record) in &records {
             batch.push(record, self.config, self.tracer.as_ref());
             last_records.insert(index, record);
         }
@@ -202,7 +226,7 @@ impl<'a> Delivery<'a> {
         let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
         let request = self.store.deliver(batch, &moved, temporary.as_ref());
         let delivered = if is_large { request.await? } else { self.reader.outside_turn(request).await? } as u64;
-        Ok(Counts { delivered, duplicates: records.len() as u64 - delivered })
+        Ok(Counts { delivered, duplicates: records.len() as u64 - delivered, deferred: 0 })
     }
 
     /// Each rewind uses up a checkpoint or marks the position as diverged, so the loop ends.

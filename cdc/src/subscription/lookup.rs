@@ -1,10 +1,11 @@
 //! Finds a timeline's events in a subscription's tables.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
+use super::schema::TYPE_NAME;
 use crate::admin::lookup::{Row, Term, time_and_error};
 use crate::postgres::PostgresUrl;
 use crate::postgres::profile::LOOKUP;
@@ -17,6 +18,29 @@ pub struct Received {
     pub offsets: Vec<(String, String, i32, i64)>,
     /// The events that wait for a handler.
     pub events: Vec<WaitingEvent>,
+    /// The topic, the partition and the offset from which every passed record is known to have been delivered.
+    pub delivered_from: Vec<(String, i32, i64)>,
+    /// The topic, partition and offset of the sought events that were ignored or discarded, with `true` for the latter.
+    pub skipped: Vec<(String, i32, i64, bool)>,
+    /// The latest time at which a worker that takes every type may have taken an event. It is `None` if the tables do not
+    /// show that, or if they do not show the skipped events.
+    pub any_type_taken_ms: Option<i64>,
+}
+
+/// A record whose state is wanted.
+#[derive(Debug, Clone, Serialize)]
+pub struct Sought {
+    /// The record's topic.
+    pub topic: String,
+    /// The record's partition.
+    pub partition: i32,
+    /// The record's offset.
+    pub offset: i64,
+    /// The whole value of its header `id`.
+    pub id: Option<String>,
+    /// The whole value of its header `type` or `eventType`.
+    #[serde(rename = "type")]
+    pub event_type: Option<String>,
 }
 
 /// An event that waits for a handler.
@@ -37,6 +61,10 @@ pub struct WaitingEvent {
     pub blocked_by: Option<i64>,
     /// Whether it matches the term, and not only a position.
     pub is_match: bool,
+    /// Whether it waits for a worker to request its type.
+    pub is_set_aside: bool,
+    /// Whether an open transaction has taken it.
+    pub is_taken: bool,
 }
 
 impl SubscriptionConfig {
@@ -52,33 +80,58 @@ impl SubscriptionConfig {
     }
 }
 
-/// Reads the events that match `term` or have one of the `positions` (topic, partition and offset).
+/// Reads the events that match `term` or are among the `sought` records.
 ///
 /// # Errors
 /// If the database or its tables cannot be used.
-pub async fn received(
-    config: &SubscriptionConfig,
-    term: Term<'_>,
-    positions: &[(String, i32, i64)],
-) -> Result<Received> {
+pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sought]) -> Result<Received> {
     let database = Database::open(config, false).await?;
-    let (table, offsets) = (database.name(""), database.name("_offsets"));
+    let [table, offsets, checkpoints] = ["", "_offsets", "_checkpoints"].map(|suffix| database.name(suffix));
     let (fields, is_match) = term.sql(["key", "id", "type", "payload"], &["tracingspancontext"]);
-    let is_known = "(topic, partition, record_offset) IN (TABLE known)";
+    let is_known = r#"(topic, partition, record_offset) IN (SELECT topic, partition, "offset" FROM known)"#;
+    let rows = |source: &str, states: &str, condition: &str| {
+        format!(
+            "(SELECT topic AS source, {fields}, {}, seq, partition, record_offset AS offset, attempts,
+                {is_match} IS TRUE AS is_match, {states}
+            FROM {source} e WHERE {condition} AND ({is_known} OR {is_match}) ORDER BY {is_known} DESC, seq LIMIT {})",
+            time_and_error("record_time"),
+            sought.len() + term.limit
+        )
+    };
+    let states = format!(
+        "false AS is_set_aside, e.xmax IN (SELECT transactionid FROM pg_locks WHERE granted) IS TRUE AS is_taken,
+         (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head WHERE lane = e.lane ORDER BY head.seq LIMIT 1) AS blocked_by"
+    );
+    let mut events = rows(&table, &states, "true");
+    let (mut skipped, mut any_type_taken) = ("json_build_array()".to_owned(), "NULL".to_owned());
+    if database.has_types {
+        let [aside, types, take_time] = ["_aside", "_types", "_take_time"].map(|suffix| database.name(suffix));
+        // The types that the service has never requested have most of these rows, and their records are still in the topics.
+        let names = format!(
+            "name = ANY (ARRAY(SELECT {TYPE_NAME} FROM known e UNION SELECT '' UNION SELECT name FROM {types} WHERE requested_at IS NOT NULL))"
+        );
+        events = format!("{events} UNION ALL {}", rows(&aside, "true, false, NULL", &names));
+        skipped = format!(
+            r#"ARRAY(SELECT json_build_array(topic, partition, "offset", is_discarded) FROM known
+                JOIN {} ON fingerprint = {}(topic, partition, "offset", id, type))"#,
+            database.name("_skipped"),
+            database.name("_fingerprint")
+        );
+        // A sought record has no id from another header, so its fingerprint would not be found.
+        if config.id_header.as_deref().is_none_or(|header| header == "id") {
+            any_type_taken = format!("(SELECT last_value * 1000 FROM {take_time})");
+        }
+    }
+    let is_of_known = "(topic, partition) IN (SELECT topic, partition FROM known)";
     let query = format!(
-        "{LOOKUP} WITH known (t, p, o) AS (SELECT j->>0, (j->>1)::int, (j->>2)::int8 FROM json_array_elements({}) j)
+        r#"{LOOKUP} WITH known AS (
+            SELECT * FROM json_to_recordset({}) k (topic text, partition int, "offset" int8, id text, type text))
         SELECT json_build_object(
-            'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets}
-                WHERE (topic, partition) IN (SELECT t, p FROM known)),
-            'events', ARRAY(SELECT to_json(r) FROM (
-                SELECT topic AS source, {fields}, {}, seq, partition, record_offset AS offset, attempts,
-                    {is_match} IS TRUE AS is_match,
-                    (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head WHERE lane = e.lane
-                     ORDER BY head.seq LIMIT 1) AS blocked_by
-                FROM {table} e WHERE {is_known} OR {is_match} ORDER BY {is_known} DESC, seq LIMIT {}) r))",
-        literal(&serde_json::json!(positions).to_string()),
-        time_and_error("record_time"),
-        positions.len() + term.limit
+            'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets} WHERE {is_of_known}),
+            'delivered_from', ARRAY(SELECT json_build_array(topic, partition, min(next_offset)) FROM {checkpoints}
+                WHERE {is_of_known} GROUP BY topic, partition),
+            'events', ARRAY(SELECT to_json(r) FROM ({events}) r), 'skipped', {skipped}, 'any_type_taken_ms', {any_type_taken})"#,
+        literal(&serde_json::json!(sought).to_string())
     );
     database.value(&query).await
 }

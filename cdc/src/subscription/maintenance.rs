@@ -1,19 +1,22 @@
-//! Measures the queue, records deferred failures and deletes expired ids. It has its own connection, so it never delays
-//! a delivery, and it keeps running while the subscription is paused.
+//! Measures the queue and the event types, records deferred failures and deletes expired ids. It has its own connection,
+//! so it seldom delays a delivery, and it keeps running while the subscription is paused.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::error::Result;
+use super::error::{Result, SubscriptionError};
 use super::handlers::Rollbacks;
 use super::queue::Queue;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
 use super::status::{SubscriptionSnapshot, SubscriptionStatus};
 use super::trend::{Sample, Trend};
+use super::types::EventTypes;
+use super::{schema, staging};
 use crate::postgres::quoting::literal;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -53,7 +56,12 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             database.value::<u64>(&record_failures).await?;
             rollbacks.record(&database).await?;
         }
+        update_types(&database, status).await?;
         let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
+        if !queue.is_outdated && !database.has_types {
+            // The setup has run since the connection was opened.
+            return Err(SubscriptionError::Changed);
+        }
         // A large table is read less often.
         let next = started + (started.elapsed() * 50).clamp(INTERVAL, INTERVAL_MAX);
         let is_stuck = queue.failing > 0 || queue.oldest.as_ref().is_some_and(|event| event.age_ms > 60_000);
@@ -68,13 +76,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             (status.state, status.error.clone().filter(|_| status.state == Paused))
         });
         if matches!(state, Paused | Delivering | Degraded | Full) {
-            // Doctor and `subscription status` read the reason for a pause here.
-            let (owner, error) = (database.name("_owner"), error.as_deref().map_or("NULL".to_owned(), literal));
-            let statement = format!(
-                "UPDATE {owner} SET error = {error}, seen_at = now()
-                 WHERE error IS DISTINCT FROM {error} OR seen_at IS NULL OR seen_at < now() - interval '20 seconds'"
-            );
-            database.value::<()>(&statement).await?;
+            record_liveness(&database, error.as_deref()).await?;
         }
         // An id is still needed if its event may be in a backlog, or in a topic that has yet to be rebuilt.
         let is_delivering = state == Delivering || state == Full && !is_stuck;
@@ -82,22 +84,38 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         if !is_delivering || !is_current {
             interrupted = Instant::now();
         } else if interrupted.elapsed() >= SETTLING_TIME.min(config.retention / 10) {
-            for suffix in ["_checkpoints", "_ids"] {
-                while prune(&database, suffix).await? == PRUNED_ROWS_MAX && Instant::now() < next {}
-            }
+            prune(&database, next).await?;
         }
-        // Only a delivery fills an empty table. A round that has used up its time may have left expired ids.
-        let may_rest = is_empty && state == Delivering && Instant::now() < next;
+        // Only a delivery or a change of the types fills an empty table. A round that has used up its time may have left expired ids.
+        let mut may_rest = is_empty && state == Delivering && Instant::now() < next;
         tokio::time::sleep_until(next).await;
-        let is_idle = || may_rest && activity() == before;
-        while is_idle() && started.elapsed() < IDLE_INTERVAL_MAX.min(active.elapsed() / 4) {
+        while may_rest && activity() == before && started.elapsed() < IDLE_INTERVAL_MAX.min(active.elapsed() / 4) {
             sleep(INTERVAL).await;
+            may_rest = status.event_types().all.is_empty() || !update_types(&database, status).await?;
         }
-        was_idle = is_idle();
+        was_idle = may_rest && activity() == before;
         if !was_idle {
             active = Instant::now();
         }
     }
+}
+
+/// Puts the event types into the status, and returns whether the number of events that are set aside has changed.
+async fn update_types(database: &Database<'_>, status: &SubscriptionStatus) -> Result<bool> {
+    let types = Arc::new(EventTypes::maintain(database).await?);
+    let set_aside = |types: &EventTypes| types.all.iter().map(|event_type| event_type.set_aside).sum::<u64>();
+    let earlier = status.update(|status| std::mem::replace(&mut status.types, Arc::clone(&types)));
+    Ok(set_aside(&earlier) != set_aside(&types))
+}
+
+/// Doctor and `subscription status` read the reason for a pause from the owner's row.
+async fn record_liveness(database: &Database<'_>, error: Option<&str>) -> Result<()> {
+    let (owner, error) = (database.name("_owner"), error.map_or("NULL".to_owned(), literal));
+    let statement = format!(
+        "UPDATE {owner} SET error = {error}, seen_at = now()
+         WHERE error IS DISTINCT FROM {error} OR seen_at IS NULL OR seen_at < now() - interval '20 seconds'"
+    );
+    database.value(&statement).await
 }
 
 /// Puts a new reading into the status, with the progress that it shows.
@@ -114,13 +132,25 @@ fn store_queue(status: &mut SubscriptionSnapshot, queue: Queue, trend: &mut Tren
     status.queue = Some(queue);
 }
 
-async fn prune(database: &Database<'_>, suffix: &str) -> Result<u64> {
-    let (table, seconds) = (database.name(suffix), database.config.retention.as_secs_f64());
-    let statement = format!(
-        "WITH pruned AS (DELETE FROM {table} WHERE ctid = ANY (ARRAY(
-            SELECT ctid FROM {table} WHERE stored_at < now() - make_interval(secs => {seconds})
-            ORDER BY stored_at LIMIT {PRUNED_ROWS_MAX} FOR UPDATE SKIP LOCKED)) RETURNING 1)
-         SELECT count(*) FROM pruned"
-    );
-    database.value(&statement).await
+/// Deletes the rows that are older than the retention, until none is left or the deadline has passed.
+async fn prune(database: &Database<'_>, deadline: Instant) -> Result<()> {
+    let seconds = database.config.retention.as_secs_f64();
+    let expired = |table: &str| {
+        format!(
+            "WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table} WHERE stored_at < now() - make_interval(secs => {seconds})
+                ORDER BY stored_at LIMIT {PRUNED_ROWS_MAX} FOR UPDATE SKIP LOCKED))"
+        )
+    };
+    let mut statements = Vec::from(["_checkpoints", "_ids"].map(|suffix| {
+        let table = database.name(suffix);
+        format!("WITH pruned AS (DELETE FROM {table} {} RETURNING 1) SELECT count(*) FROM pruned", expired(&table))
+    }));
+    if database.has_types {
+        let forget = staging::forget_skipped(database, &expired(&database.name("_skipped")));
+        statements.push(format!("SELECT {}; {forget}", schema::lock(&database.config.table)));
+    }
+    for statement in &statements {
+        while database.value::<u64>(statement).await? == PRUNED_ROWS_MAX && Instant::now() < deadline {}
+    }
+    Ok(())
 }

@@ -7,14 +7,19 @@
 //! without a lease. A handler records a failure after its rollback, so it needs no savepoint, and errors at commit
 //! count too. Another worker may take the event in between. The failure then waits in a table of its own, so that
 //! recording it never blocks.
+//!
+//! Workers request their event types. Events of other types are set aside in a second table, and return when their type
+//! is requested. `types.sql` has those rules.
 
 mod anchor;
 mod batch;
 mod config;
 mod database;
+mod deferred;
 mod deletions;
 mod delivery;
 mod error;
+mod expiry;
 mod handlers;
 mod listing;
 mod lookup;
@@ -23,28 +28,34 @@ mod offsets;
 mod position;
 mod queue;
 mod reader;
+mod redelivery;
 mod repeats;
 mod schema;
 mod senders;
 mod session;
+mod staging;
 mod status;
 mod store;
 mod supervisor;
 mod topics;
 mod trend;
+mod types;
 
 pub use config::{SubscriptionConfig, subscription_settings};
 pub use database::apply;
 pub use deletions::{Deletion, Deletions};
 pub use error::SubscriptionError;
+pub use expiry::ExpiredTopic;
 pub use handlers::Holder;
 pub use listing::{PendingEvent, pending_events};
-pub use lookup::{Received, WaitingEvent, received};
-pub use offsets::{Offsets, PartitionOffsets, ResetMode, offsets, reset};
+pub use lookup::{Received, Sought, WaitingEvent, received};
+pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets, reset};
 pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
+pub use redelivery::{Choice, Plan, Redelivery, TypeCounts};
 pub use repeats::remembered_for;
 pub use schema::init_sql;
 pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
 pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
 pub use supervisor::run;
+pub use types::{EventType, EventTypes, TypeState, event_types, ignore};

@@ -2,17 +2,20 @@
 
 use pillion_client::internal::lag::PartitionLag;
 use pillion_client::internal::reset::{self, Planned, Target};
-use pillion_client::{Admin, GroupMetadata, IsolationLevel};
+use pillion_client::{Admin, Client, GroupMetadata, IsolationLevel};
 use serde::Serialize;
 
 use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use super::repeats;
+use super::expiry::{ExpiredTopic, expired_topics};
+use super::position::Log;
 use super::session::committed;
+use super::staging::{self, CONTENT, Staging, TABLE};
 use super::store::{self, Store};
 use super::topics::{self, Topics};
+use super::{repeats, schema};
 
 /// A subscription's place in its topics.
 #[derive(Debug, Default)]
@@ -84,7 +87,7 @@ pub enum ResetMode {
     Move,
     /// The offsets move even beyond the remembered events.
     Force,
-    /// The offsets move, and the remembered events of all topics are forgotten.
+    /// The offsets move, and the events after them are forgotten. A reset of all partitions forgets every event.
     MoveAndForget,
 }
 
@@ -103,6 +106,7 @@ pub async fn reset(
     let admin = client.admin();
     let topics = list_topics(&admin, &database).await?;
     let mut logs = topics.logs(&admin).await?;
+    let forgets_all = mode == ResetMode::MoveAndForget && logs.iter().all(|log| is_selected(&log.topic, log.partition));
     logs.retain(|log| is_selected(&log.topic, log.partition));
     let positions = store::positions(&database).await?;
     let mut copied =
@@ -142,8 +146,16 @@ pub async fn reset(
         plans.push(Planned { topic, partition, current, offset: 0, note: Some("the topic was deleted") });
     }
     if mode != ResetMode::Preview && !plans.is_empty() {
-        let moved = positions_at(config, &client, &moved).await?;
-        Store::open(&database).await?.0.reset(&moved, &deleted, mode == ResetMode::MoveAndForget).await?;
+        let starts = moved;
+        let moved = positions_at(config, &client, &starts).await?;
+        let (store, _) = Store::open(&database).await?;
+        if mode == ResetMode::Move {
+            store.reset(&moved, &deleted, false).await?;
+        } else {
+            prepare_repeats(&database, &client, &starts, mode == ResetMode::MoveAndForget).await?;
+            store.reset(&moved, &deleted, forgets_all).await?;
+            database.value::<()>("COMMIT").await?;
+        }
         // Otherwise the group's copy would make a move backwards look like a restored database. Its ACL is optional.
         let _ =
             client.commit_offsets(&GroupMetadata::outside(config.group()), moved.iter().map(committed).collect()).await;
@@ -151,8 +163,78 @@ pub async fn reset(
     Ok(plans)
 }
 
+/// Begins the transaction of a reset after which events are delivered again. It deletes the waiting rows of those events,
+/// which would otherwise be handled early and twice. The records are read for this, because an id does not show its
+/// topic, and because a waiting row may be the only copy of its event.
+async fn prepare_repeats(
+    database: &Database<'_>,
+    client: &Client,
+    starts: &[(&Log, i64)],
+    forgets: bool,
+) -> Result<()> {
+    let [owner, ids] = ["_owner", "_ids"].map(|suffix| database.name(suffix));
+    let mut staging = Staging::begin(database, client, false).await?;
+    // Most records are read while the delivery continues, and the rest once the owner's row is locked.
+    let mut next_offsets = Vec::from_iter(starts.iter().map(|(_, offset)| *offset));
+    for is_locked in [false, true] {
+        if is_locked {
+            let lock =
+                format!("SET LOCAL idle_in_transaction_session_timeout = '2min'; UPDATE {owner} SET error = NULL");
+            database.value::<()>(&lock).await?;
+        }
+        let mut ends = Vec::new();
+        for (index, (log, _)) in starts.iter().enumerate() {
+            if index == 0 || starts[index - 1].0.topic != log.topic {
+                ends = client.admin().list_stable_offsets(&log.topic).await?;
+            }
+            let end = ends.iter().find(|end| end.partition == log.partition).and_then(|end| end.offset).unwrap_or(0);
+            staging.copy(log, next_offsets[index]..end, &|_| true).await?;
+            next_offsets[index] = end.max(next_offsets[index]);
+        }
+    }
+    staging.finish().await?;
+
+    let mut statements = vec![format!("SELECT {}", schema::lock(&database.config.table))];
+    statements.push(match forgets {
+        true => format!("DELETE FROM {ids} i USING {TABLE} c WHERE i.hash = c.hash"),
+        false => format!("DELETE FROM {TABLE} c USING {ids} i WHERE i.hash = c.hash"),
+    });
+    for table in staging::waiting_tables(database) {
+        let is_chosen = format!("{} AND {CONTENT} IN (SELECT content FROM {TABLE})", staging::has_chosen_key());
+        statements.push(format!("DELETE FROM {table} e WHERE {is_chosen}"));
+    }
+    if database.has_types {
+        let [recount, types] = ["_recount", "_types"].map(|suffix| database.name(suffix));
+        statements.push(format!("SELECT {recount}(ARRAY(SELECT name FROM {types} WHERE set_aside > 0))"));
+        let is_skipped = staging::is_skipped(database);
+        statements.push(staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {is_skipped}")));
+    }
+    database.bulk_value::<Option<u64>>(&statements.join(";\n")).await.map(drop)
+}
+
+/// The topics that lack a part of the history which a reset of the accepted partitions to `target` asks for.
+///
+/// # Errors
+/// As [`offsets`].
+pub async fn expired_before(
+    config: &SubscriptionConfig,
+    is_selected: &dyn Fn(&str, i32) -> bool,
+    target: Target,
+) -> Result<Vec<ExpiredTopic>> {
+    let since_ms = match target {
+        Target::Start => None,
+        Target::Time(time_ms) => Some(time_ms),
+        _ => return Ok(Vec::new()),
+    };
+    let database = Database::open(config, false).await?;
+    let admin = topics::connect(config).await?.admin();
+    let mut logs = list_topics(&admin, &database).await?.logs(&admin).await?;
+    logs.retain(|log| is_selected(&log.topic, log.partition));
+    expired_topics(&admin, &logs, since_ms).await
+}
+
 /// A command without the configuration uses the topics of the subscription's last start.
-async fn list_topics(admin: &Admin, database: &Database<'_>) -> Result<Topics> {
+pub(super) async fn list_topics(admin: &Admin, database: &Database<'_>) -> Result<Topics> {
     let mut config = database.config.clone();
     if config.topics.is_empty() && config.pattern.is_none() {
         config.pattern = database.value(&format!("SELECT to_json(topics) FROM {}", database.name("_owner"))).await?;

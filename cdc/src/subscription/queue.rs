@@ -6,6 +6,7 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::handlers::Holder;
+use super::{schema, staging};
 use crate::postgres::quoting::literal;
 
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
@@ -103,8 +104,12 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Result<Vec<String>> {
-    let topics = format!("SELECT DISTINCT topic FROM {} WHERE {}", config.table.quoted(), condition(config, selection));
-    Database::open(config, false).await?.value(&format!("SELECT to_json(ARRAY({topics}))")).await
+    let database = Database::open(config, false).await?;
+    let condition = condition(config, selection);
+    let tables = selected_tables(&database, selection);
+    let topics =
+        Vec::from_iter(tables.iter().map(|table| format!("SELECT DISTINCT topic FROM {table} WHERE {condition}")));
+    database.value(&format!("SELECT to_json(ARRAY({}))", topics.join(" UNION "))).await
 }
 
 /// Ends the backoff of events, wakes the workers, and lists at most `limit` of the events. It skips those that a
@@ -115,21 +120,43 @@ pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Re
 pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
     let table = config.table.quoted();
     let free = format!("SELECT seq FROM {table} WHERE {} FOR UPDATE SKIP LOCKED", condition(config, selection));
-    change(config, selection, &format!("UPDATE {table} e SET retry_at = now() WHERE seq IN ({free})"), limit).await
+    let update =
+        format!("WITH changed AS (UPDATE {table} e SET retry_at = now() WHERE seq IN ({free}) RETURNING {FIELDS})");
+    change(&Database::open(config, false).await?, selection, &update, limit).await
 }
 
 /// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
+/// An event that is set aside can be selected only by its `seq`.
 ///
 /// # Errors
 /// As [`retry`], or if a handler holds one of the events for ten seconds.
 pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    change(
-        config,
-        selection,
-        &format!("DELETE FROM {} e WHERE {}", config.table.quoted(), condition(config, selection)),
-        limit,
-    )
-    .await
+    let database = Database::open(config, false).await?;
+    let (table, condition) = (config.table.quoted(), condition(config, selection));
+    if !database.has_types {
+        let delete = format!("WITH changed AS (DELETE FROM {table} e WHERE {condition} RETURNING {FIELDS})");
+        return change(&database, selection, &delete, limit).await;
+    }
+
+    let [aside, skipped, types, fingerprint] =
+        ["_aside", "_skipped", "_types", "_fingerprint"].map(|it| database.name(it));
+    let aside_condition = if matches!(selection, Selection::Events(_)) { &condition } else { "false" };
+    let columns = "seq, id, type, key, topic, partition, record_offset, attempts, error, received_at, retry_at, lane";
+    // Deliveries wait for the lock, so it is not held without need while the deletion waits for a handler.
+    let delete = format!(
+        "SELECT {} WHERE EXISTS (SELECT FROM {aside} WHERE {aside_condition});
+         WITH waiting AS (DELETE FROM {table} WHERE {condition} RETURNING {columns}),
+         aside AS (DELETE FROM {aside} WHERE {aside_condition} RETURNING {columns}, name),
+         counted AS (UPDATE {types} t SET set_aside = greatest(set_aside - a.events, 0)
+            FROM (SELECT name, count(*) AS events FROM aside GROUP BY name) a WHERE t.name = a.name),
+         discarded AS (TABLE waiting UNION ALL SELECT {columns} FROM aside),
+         noted AS (INSERT INTO {skipped} (fingerprint, lane, name, is_discarded)
+            SELECT {fingerprint}(topic, partition, record_offset, id, type), coalesce(lane, 0), '', true FROM discarded
+            ON CONFLICT DO NOTHING),
+         changed AS (SELECT {FIELDS} FROM discarded e)",
+        schema::lock(&config.table)
+    );
+    change(&database, selection, &delete, limit).await
 }
 
 impl Queue {
@@ -179,17 +206,25 @@ fn condition(config: &SubscriptionConfig, selection: &Selection) -> String {
     }
 }
 
-async fn change(config: &SubscriptionConfig, selection: &Selection, statement: &str, limit: u32) -> Result<Affected> {
+fn selected_tables(database: &Database<'_>, selection: &Selection) -> Vec<String> {
+    match selection {
+        Selection::Events(_) => staging::waiting_tables(database),
+        _ => vec![database.name("")],
+    }
+}
+
+/// `statements` end with a WITH clause, in which `changed` has the [`FIELDS`] of the affected events.
+async fn change(database: &Database<'_>, selection: &Selection, statements: &str, limit: u32) -> Result<Affected> {
+    let config = database.config;
     let statements = format!(
         "SELECT pg_notify({}, '');
-         WITH changed AS ({statement} RETURNING {FIELDS})
+         {statements}
          SELECT json_build_object('count', (SELECT count(*) FROM changed),
             'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {limit}))",
         literal(&config.table.name)
     );
-    let database = Database::open(config, false).await?;
     let changed = database.value(&statements).await;
-    match (changed, Holder::find(&database, &condition(config, selection)).await.unwrap_or_default()) {
+    match (changed, Holder::find(database, &condition(config, selection)).await.unwrap_or_default()) {
         (Err(error), Some(holder)) => Err(SubscriptionError::Unavailable(format!("{error}: {holder}"))),
         (changed, holder) => Ok(Affected { holder, ..changed? }),
     }

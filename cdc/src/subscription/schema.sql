@@ -104,16 +104,17 @@ COMMENT ON TABLE {table_offsets} IS {comment};
 COMMENT ON TABLE {table_checkpoints} IS {comment};
 COMMENT ON TABLE {table_ids} IS {comment};
 
--- Deletes and returns events that are first in their key's order. A rollback returns them to the queue, and leaves only
--- one trace: the transaction's id in xmax. Another worker's event looks the same, but is locked.
+{types.sql}
+-- Deletes and returns events of these types that are first in their key's order. Null means every type. A rollback
+-- returns the events to the queue, and leaves only one trace: the transaction's id in xmax. Another worker's event looks
+-- the same, but is locked.
 -- A queue's statistics are always stale, so the settings keep the plan on the indexes.
-CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SETOF {table}
-LANGUAGE plpgsql STRICT
+CREATE OR REPLACE FUNCTION {table_take_types}(types text[], max_events integer DEFAULT 1) RETURNS SETOF {table}
+LANGUAGE plpgsql
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
 SET plan_cache_mode = force_generic_plan
 AS $pillion$
 DECLARE
-    revision CONSTANT integer := {revision};
     -- The scan reads each row once, in chunks that double, and skips the keys that it has seen.
     chunk bigint := least(max_events, 200) + 30;
     first_seq bigint;
@@ -133,15 +134,22 @@ DECLARE
     contexts text[];
     taken bigint[] := ARRAY[]::bigint[];
 BEGIN
+    IF current_setting('pillion.has_requested', true) = 'on' THEN
+        RAISE 'this transaction has requested event types' USING HINT = 'Commit the request before you take an event.';
+    ELSIF max_events IS NULL THEN
+        RETURN;
+    END IF;
     -- Usually, the first few events are new or being handled, and need no sorting.
     FOR head IN
-        SELECT e.ctid, e.seq, e.lane, e.retry_at, e.received_at, e.xmax, e.tracingspancontext FROM {table} e ORDER BY e.seq LIMIT chunk
+        SELECT e.ctid, e.seq, e.lane, e.retry_at, e.received_at, e.xmax, e.tracingspancontext,
+            types IS NULL OR {type_name} = ANY (types) AS is_wanted
+        FROM {table} e ORDER BY e.seq LIMIT chunk
     LOOP
         first_seq := coalesce(first_seq, head.seq);
         first_time := coalesce(first_time, head.received_at);
         is_last := false;
         EXIT WHEN max_events < 1 OR head.retry_at IS NOT NULL OR head.received_at > first_time + interval '1 minute';
-        IF head.xmax = '0' AND (head.lane = ANY (seen)) IS NOT TRUE THEN
+        IF head.is_wanted AND head.xmax = '0' AND (head.lane = ANY (seen)) IS NOT TRUE THEN
             RETURN QUERY DELETE FROM {table} e WHERE e.ctid = (
                 SELECT l.ctid FROM {table} l WHERE l.ctid = head.ctid AND l.retry_at IS NULL FOR UPDATE SKIP LOCKED) RETURNING e.*;
             IF FOUND THEN
@@ -170,10 +178,13 @@ BEGIN
         FROM (
             SELECT min(c.lane) AS lane, min(c.seq) AS seq, max(c.seq) AS last_seq, count(*) AS events,
                 min(c.received_at) AS received_at, max(c.retry_at) AS retry_at, max(c.attempts) AS attempts,
-                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AS is_due, min(age(c.xmin)) AS written_age,
+                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AND min(c.seq) FILTER (WHERE c.is_wanted) = min(c.seq) AS is_due,
+                min(age(c.xmin)) AS written_age,
                 min(age(c.xmax)) FILTER (WHERE c.xmax <> '0' AND c.xmax <> c.xmin) AS taken_age
             FROM (
-                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax FROM {table} e
+                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax,
+                    types IS NULL OR {type_name} = ANY (types) AS is_wanted
+                FROM {table} e
                 WHERE e.seq >= next_seq AND (e.lane IS NULL OR e.lane NOT IN (SELECT unnest(seen))) ORDER BY e.seq LIMIT chunk
             ) c GROUP BY c.lane, CASE WHEN c.lane IS NULL THEN c.seq END
         ) h;
@@ -199,13 +210,16 @@ BEGIN
             wanted := max_events - cardinality(taken);
             FOR locked IN
                 SELECT l.* FROM unnest(batch) b (seq), LATERAL (
-                    SELECT e.seq, e.tracingspancontext FROM {table} e
+                    SELECT e.seq, e.lane, e.tracingspancontext FROM {table} e
                     WHERE e.seq = b.seq AND (e.retry_at IS NULL OR e.retry_at <= statement_timestamp()) AND e.seq <> ALL (ARRAY(
                         SELECT d.seq FROM {table_failures} d WHERE d.seq > 0 AND d.failed_at > now() - interval '5 minutes'))
                     FOR UPDATE OF e SKIP LOCKED
                 ) l LIMIT wanted
             LOOP
-                RETURN QUERY DELETE FROM {table} e WHERE e.seq = locked.seq RETURNING e.*;
+                -- An earlier event of the key may have returned since the scan.
+                RETURN QUERY DELETE FROM {table} e WHERE e.seq = locked.seq
+                    AND NOT EXISTS (SELECT FROM {table} earlier WHERE earlier.lane = locked.lane AND earlier.seq < locked.seq) RETURNING e.*;
+                CONTINUE WHEN NOT FOUND;
                 taken := taken || locked.seq;
                 contexts := contexts || locked.tracingspancontext;
             END LOOP;
@@ -226,8 +240,8 @@ BEGIN
         PERFORM set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true);
         -- The second setting outlasts the transaction only if that commits.
         PERFORM set_config('pillion.has_taken', 'on', true), set_config('pillion.taken', '{table} ' || taken::text, false);
-        IF current_query() ~* '_take"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
-            OR cardinality(taken) > 1 AND current_query() ~* '_take"?\s*\([^()]*\)\s*limit\M'
+        IF current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
+            OR cardinality(taken) > 1 AND current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*limit\M'
         THEN
             RAISE WARNING 'the events that this query filters out are deleted too' USING HINT = 'Handle every event that you take.';
         END IF;
@@ -236,6 +250,22 @@ BEGIN
             RAISE WARNING 'row-level security hides all events from role %', current_user;
         END IF;
     END IF;
+    -- An idle caller writes the time only after another worker's request. A role may have only the older privileges.
+    IF types IS NULL AND has_sequence_privilege('{table_take_time}', 'UPDATE') THEN
+        PERFORM setval('{table_take_time}', ceil(extract(epoch FROM clock_timestamp()))::bigint) FROM {table_take_time}
+        WHERE to_timestamp(last_value) < CASE WHEN cardinality(taken) > 0 THEN clock_timestamp()
+            ELSE (SELECT requested_at FROM {table_workers}) END;
+    END IF;
+END
+$pillion$;
+
+-- Deletes and returns events of every type. While a worker calls it, no event is set aside or ignored.
+CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SETOF {table}
+LANGUAGE plpgsql STRICT AS $pillion$
+DECLARE
+    revision CONSTANT integer := {revision};
+BEGIN
+    RETURN QUERY SELECT * FROM {table_take_types}(NULL, max_events);
 END
 $pillion$;
 
@@ -282,6 +312,9 @@ DECLARE
     moved {table_offsets};
     duplicates bigint[];
     issued bigint;
+    wanted text[];
+    diverted text[];
+    main_events bigint;
 BEGIN
     -- A crash loses the events together with their offsets, and a handler's commit flushes both.
     PERFORM set_config('synchronous_commit', 'off', true);
@@ -310,22 +343,55 @@ BEGIN
         )
         SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
     END;
-    IF cardinality(duplicates) < cardinality(hashes) THEN
-        -- Logical replication copies the rows without the sequence, and new events must follow the waiting ones.
-        issued := coalesce(pg_sequence_last_value({sequence}), 0);
-        PERFORM setval({sequence}, max(seq)) FROM {table} WHERE seq > issued;
-        INSERT INTO {table} (id, type, key, payload, encoding, headers, tracingspancontext, topic, partition,
-            record_offset, record_time, lane)
-        SELECT id, type, key, payload, encoding, headers::jsonb, context, topic, partition, record_offset, record_time, lane
-        -- In FROM, unnest would first copy each array into a tuple store.
-        FROM (
-            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists),
-                unnest(contexts), unnest(topic_names), unnest(partitions), unnest(offsets), unnest(times), unnest(lanes),
-                generate_series(1, cardinality(hashes))
-        ) AS e (id, type, key, payload, encoding, headers, context, topic, partition, record_offset, record_time, lane, n)
-        WHERE n <> ALL (duplicates);
-        PERFORM pg_notify({channel}, '');
+    IF cardinality(duplicates) = cardinality(hashes) THEN
+        RETURN duplicates;
     END IF;
+
+    PERFORM {lock};
+    -- Logical replication copies the rows without the sequence, and new events must follow the waiting ones.
+    issued := coalesce(pg_sequence_last_value({sequence}), 0);
+    PERFORM setval({sequence}, last_seq)
+    FROM greatest((SELECT max(seq) FROM {table} WHERE seq > issued), (SELECT max(seq) FROM {table_aside} WHERE seq > issued)) last_seq
+    WHERE last_seq IS NOT NULL;
+    -- While a type has events that are set aside, its new events must follow them.
+    wanted := {table_wanted}();
+    diverted := ARRAY(
+        SELECT n FROM (SELECT DISTINCT {type_name} FROM (SELECT unnest(types), unnest(topic_names)) e (type, topic)) names (n)
+        WHERE n <> ALL (wanted) AND wanted IS NOT NULL OR (SELECT t.set_aside > 0 FROM {table_types} t WHERE t.name = n));
+    IF cardinality(diverted) = 0 THEN
+        INSERT INTO {table} ({event_columns})
+        SELECT {event_columns} FROM {batch} WHERE n <> ALL (duplicates);
+        PERFORM pg_notify({channel}, '');
+        RETURN duplicates;
+    END IF;
+
+    PERFORM {table_track}(diverted);
+    WITH events AS MATERIALIZED (
+        SELECT nextval({sequence}) AS seq, e.*, CASE WHEN {type_name} <> ALL (diverted) THEN NULL
+            ELSE coalesce((SELECT t.name FROM {table_types} t WHERE t.name = {type_name}), '') END AS name,
+            wanted IS NOT NULL AND {type_name} = ANY (ARRAY(
+                SELECT t.name FROM {table_types} t WHERE t.name = ANY (diverted) AND t.ignored_by IS NOT NULL)) AS is_ignored
+        FROM {batch} WHERE n <> ALL (duplicates)
+    ), waiting AS (
+        INSERT INTO {table} (seq, {event_columns}) OVERRIDING SYSTEM VALUE
+        SELECT seq, {event_columns} FROM events WHERE name IS NULL RETURNING 1
+    ), aside AS (
+        INSERT INTO {table_aside} (name, seq, {event_columns})
+        SELECT name, seq, {event_columns} FROM events WHERE name IS NOT NULL AND NOT is_ignored RETURNING name, 1 AS set_aside, 0 AS ignored
+    ), skipped AS (
+        INSERT INTO {table_skipped} (fingerprint, lane, name)
+        SELECT {table_fingerprint}(topic, partition, record_offset, id, type), coalesce(lane, 0), name FROM events WHERE is_ignored
+        ON CONFLICT DO NOTHING RETURNING name, 0, 1
+    ), counted AS (
+        UPDATE {table_types} t SET set_aside = t.set_aside + c.set_aside, ignored = t.ignored + c.ignored,
+            set_aside_since = CASE WHEN t.set_aside + c.set_aside > 0 THEN coalesce(t.set_aside_since, now()) END
+        FROM (SELECT name, sum(set_aside) AS set_aside, sum(ignored) AS ignored FROM (TABLE aside UNION ALL TABLE skipped) u GROUP BY name) c
+        WHERE t.name = c.name
+    )
+    SELECT count(*) INTO main_events FROM waiting;
+    PERFORM pg_notify({channel}, '') WHERE main_events > 0;
     RETURN duplicates;
 END
 $pillion$;
+
+{adoption.sql}

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::delivery::Delivery;
+use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position};
 use super::repeats;
@@ -161,11 +161,15 @@ impl Session<'_> {
         let [started, mut flushed, mut active] = [Instant::now(); 3];
         let was_paused = self.status.update(|it| it.state == SubscriptionState::Paused);
         let count = format!("SELECT count(*) FROM {}", self.database.name(""));
-        // Only this session adds events, so the table is counted only when it may be full.
+        // The table is counted only when this session may have filled it. Events that return may exceed the limit.
         let (mut room, mut delay) = (0, FULL_DELAY_MIN);
         while !self.topics_changed.is_cancelled() {
             self.config.senders.require_no_rewind()?;
-            if room == 0 {
+            let types = self.status.event_types();
+            if types.at_limit(self.config.pending_max).is_some() {
+                delivery.rest();
+                room = 0;
+            } else if room == 0 {
                 delivery.rest();
                 room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);
             }
@@ -179,15 +183,11 @@ impl Session<'_> {
                 sleep(delay).await;
                 delay = CHECK_INTERVAL.min(delay * 2);
             } else {
-                let counts = delivery.poll().await?;
-                if counts.delivered + counts.duplicates > 0 {
+                let counts = delivery.poll(&types).await?;
+                if counts.delivered + counts.duplicates + counts.deferred > 0 {
                     active = Instant::now();
                 }
-                (room, delay) = (room.saturating_sub(counts.delivered), FULL_DELAY_MIN);
-                self.status.update(|status| {
-                    status.delivered += counts.delivered;
-                    status.duplicates += counts.duplicates;
-                });
+                (room, delay) = (self.count(&counts, room), FULL_DELAY_MIN);
             }
             if (!was_paused || started.elapsed() >= RECOVERY_TIME)
                 && self.status.set(state, self.problem.clone()) != self.problem
@@ -202,12 +202,21 @@ impl Session<'_> {
             }
             if flushed.elapsed() >= (active.elapsed() / 4).clamp(CHECK_INTERVAL, IDLE_INTERVAL_MAX) {
                 delivery.rest();
-                delivery.flush().await?;
+                room = self.count(&delivery.flush().await?, room);
                 self.status.update(|it| it.has_caught_up = delivery.has_caught_up());
                 flushed = Instant::now();
             }
         }
         Err(SubscriptionError::Changed)
+    }
+
+    /// Adds a write to the status, and returns the room that is certainly left in the table.
+    fn count(&self, counts: &Counts, room: u64) -> u64 {
+        self.status.update(|status| {
+            status.delivered += counts.delivered;
+            status.duplicates += counts.duplicates;
+        });
+        room.saturating_sub(counts.delivered)
     }
 
     /// This also notices an unreachable cluster, which the consumer retries without an error.

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::deletions::Deletions;
 use super::queue::Queue;
+use super::types::EventTypes;
 
 /// The activity of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -21,7 +22,7 @@ pub enum SubscriptionState {
     Waiting,
     /// It delivers records as they arrive.
     Delivering,
-    /// The table has `max.pending` events, so the backlog stays in the topics.
+    /// The table has `max.pending` events, or too many are set aside, so the backlog stays in the topics.
     Full,
     /// An operator has to act. The subscription is retried meanwhile.
     Paused,
@@ -59,6 +60,8 @@ pub struct SubscriptionSnapshot {
     pub has_caught_up: bool,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
     pub queue: Option<Queue>,
+    /// The event types a few seconds ago. There are none on a follower.
+    pub types: Arc<EventTypes>,
     /// The time at which the oldest event was last seen to have left the table.
     pub advanced_at: Option<Instant>,
     /// Whether events have arrived faster than the workers took them during the last minutes.
@@ -81,10 +84,15 @@ impl SubscriptionStatus {
         self.snapshot.lock().clone()
     }
 
+    /// The event types a few seconds ago.
+    pub fn event_types(&self) -> Arc<EventTypes> {
+        Arc::clone(&self.snapshot.lock().types)
+    }
+
     /// Marks a subscription that this process does not run for now.
     pub fn stand_by(&self) {
         self.set(SubscriptionState::Standby, None);
-        self.update(|status| status.queue = None);
+        self.update(|status| (status.queue, status.types) = Default::default());
     }
 
     /// Sets the number of offsets that wait in its topics.

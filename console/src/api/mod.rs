@@ -99,6 +99,7 @@ const ROUTES: &[Route] = &[
     ("/api/subscription/events", Role::Operator, || get(waiting::of_subscription)),
     ("/api/subscription/retry", Role::Operator, || post(subscriptions::retry)),
     ("/api/subscription/discard", Role::Operator, || post(subscriptions::discard)),
+    ("/api/subscription/redeliver", Role::Operator, || post(subscriptions::redeliver)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),
     ("/api/traces", Role::Administrator, || get(traces::list)),

@@ -1,4 +1,4 @@
-//! Subscriptions: their state, their failing events, and the retry and discard of those events.
+//! Subscriptions: their state, their event types and failing events, and the retry, discard and redelivery of an event.
 //!
 //! Reads use the subscription's own snapshot, so they never query its database. Only operators see the topics and
 //! the events, whose keys and errors are users' data.
@@ -6,7 +6,9 @@
 use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
-use pillion_cdc::internal::subscription::{self, Queue, Selection, SubscriptionConfig, SubscriptionState};
+use pillion_cdc::internal::subscription::{
+    self, Choice, Queue, Redelivery, Selection, SubscriptionConfig, SubscriptionState,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -18,6 +20,9 @@ use crate::memory::Reservation;
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedSubscription};
 
+/// The most event types in one response.
+const TYPES_MAX: usize = 300;
+
 #[derive(Debug, Deserialize)]
 pub(super) struct Named {
     name: String,
@@ -28,6 +33,16 @@ pub(super) struct Named {
 pub(super) struct Change {
     name: String,
     seq: Option<i64>,
+}
+
+/// A record that a subscription has passed.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Passed {
+    name: String,
+    topic: String,
+    partition: i32,
+    offset: i64,
 }
 
 /// Handles `/api/subscriptions`.
@@ -42,7 +57,7 @@ pub(super) async fn describe(
     Query(named): Query<Named>,
 ) -> Result<Response, ApiError> {
     let found = find(&api, &named.name)?;
-    let mut document = json!(summary(&found, &api.watched));
+    let mut document = json!(summary(&found, &api.watched, TYPES_MAX));
     if !api.watched.permits(Role::Operator) {
         return Ok(respond(document, []));
     }
@@ -82,9 +97,35 @@ pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Cha
     Ok(Json(json!({ "count": discarded.count })))
 }
 
+/// Handles `POST /api/subscription/redeliver`.
+pub(super) async fn redeliver(
+    State(api): State<Api>,
+    Command(passed): Command<Passed>,
+) -> Result<Json<Value>, ApiError> {
+    let Passed { name, topic, partition, offset } = passed;
+    let config = find(&api, &name)?.config;
+    if api.watched.viewer().denied().hides(Some(&topic)) {
+        return Err(ApiError::denied_topic());
+    }
+    let choice = Choice { topics: vec![topic.clone()], record: Some((partition, offset)), ..Choice::default() };
+    let redelivery =
+        Box::pin(Redelivery::prepare(&config, &choice)).await.map_err(|error| ApiError::upstream(&error))?;
+    let Some(counts) = redelivery.plan.types.first() else {
+        return Err(ApiError::missing("the record has expired, cannot be read, or has not been delivered yet"));
+    };
+    let has_handler = counts.without_handler == 0;
+    let count = redelivery.execute().await.map_err(|error| ApiError::upstream(&error))?;
+    if count > 0 {
+        tracing::warn!(subscription = name, topic, partition, offset, "redelivered an event from the console");
+    }
+    Ok(Json(json!({ "count": count, "hasHandler": has_handler })))
+}
+
 /// The subscriptions that the viewer may see.
 pub(super) fn summaries(watched: &Watched) -> Vec<Subscription> {
-    watched.subscriptions().iter().filter(|_| watched.permits(Role::Monitor)).map(|one| summary(one, watched)).collect()
+    let all = watched.subscriptions();
+    let types_max = TYPES_MAX / all.len().max(1);
+    all.iter().filter(|_| watched.permits(Role::Monitor)).map(|one| summary(one, watched, types_max)).collect()
 }
 
 /// Refuses a selection that has an event of a denied topic.
@@ -106,12 +147,17 @@ pub(super) fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiErro
     found.ok_or_else(|| ApiError::missing("the subscription does not exist"))
 }
 
-fn summary(WatchedSubscription { config, status }: &WatchedSubscription, watched: &Watched) -> Subscription {
+fn summary(
+    WatchedSubscription { config, status }: &WatchedSubscription,
+    watched: &Watched,
+    types_max: usize,
+) -> Subscription {
     let snapshot = status.snapshot();
     let (state, queue) = (snapshot.state.name(), snapshot.queue.as_ref());
     let stopped = snapshot.error.as_deref().map(|error| format!("delivery is {state}: {}", watched.shown_error(error)));
     // Pending events alone are no problem, even in a full table: the subscription of `pillion dev` may have no worker.
     let failing = queue.filter(|queue| queue.failing > 0).map(|queue| failures(queue, snapshot.state, watched));
+    let types = if watched.shows_event_types() { &snapshot.types.all[..] } else { &[] };
     Subscription {
         name: config.name.clone(),
         state: state.to_owned(),
@@ -124,6 +170,8 @@ fn summary(WatchedSubscription { config, status }: &WatchedSubscription, watched
         pending_max: config.pending_max,
         failing: queue.map(|queue| queue.failing),
         oldest_age_ms: queue.and_then(|queue| queue.oldest.as_ref()).map(|event| event.age_ms),
+        types: types.iter().take(types_max).cloned().collect(),
+        has_more_types: types.len() > types_max,
         problems: stopped.into_iter().chain(failing).collect(),
     }
 }

@@ -125,6 +125,12 @@ codes! {
     EVENTS_UNHANDLED = "events-unhandled", Critical, "events wait for a worker",
         "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining.",
         "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
+    HANDLER_MISSING = "handler-missing", Critical, "events wait for a handler",
+        "Events have been set aside for five minutes, because the running workers no longer request their type. It is critical once they have waited for `ui.stuck.time.ms`.",
+        "Start the program that handles them. If you have removed that handler on purpose, run `pillion subscription ignore NAME --type TYPE`.";
+    TYPE_MISSPELLED = "type-misspelled", Warning, "an event type may be misspelled",
+        "No service handles a type that differs from one of this service's types only in case, separators or one letter.",
+        "Give the service a handler under the name that is sent. If it does not need these events, run `pillion subscription ignore NAME --type TYPE`.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Give the handler a timeout.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",

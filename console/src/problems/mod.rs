@@ -14,6 +14,7 @@ pub mod commands;
 mod connectors;
 mod database;
 mod delays;
+mod event_types;
 mod groups;
 mod letters;
 mod losses;
@@ -119,6 +120,7 @@ pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
         conditions.extend(timers::check(&connector, watched));
     }
     conditions.extend(watched.subscriptions().iter().flat_map(|it| subscriptions::check(it, watched, now)));
+    conditions.extend(event_types::check(watched));
     conditions.extend(watched.backups().iter().flat_map(|it| backups::problems(it, now_ms)));
     conditions.extend(watched.empty_directory().map(of_empty_directory));
     conditions.extend(watched.idle().map(|idle| codes::SIDECAR_IDLE.of(&Subject::only("process"), idle.reason())));

@@ -11,7 +11,7 @@ use crate::viewer::Role;
 use crate::watched::{Watched, WatchedSubscription};
 
 /// Long enough for a deployment of the workers.
-const WORKER_TIME: Duration = Duration::from_secs(300);
+pub(super) const WORKER_TIME: Duration = Duration::from_secs(300);
 /// A topic is usually created by its first event.
 const TOPIC_TIME: Duration = Duration::from_secs(180);
 const HANDLER_TIME: Duration = Duration::from_secs(60);
@@ -111,7 +111,11 @@ pub(super) fn problems(
         SubscriptionState::Waiting => vec![stalled(error).warning_for(STALL_TIME, progress)],
         SubscriptionState::Starting => vec![stalled(error).after(STALL_TIME, progress)],
         SubscriptionState::Full if needs_worker => {
-            vec![stalled("its table has reached max.pending").after(WORKER_TIME, progress)]
+            let cause = match seen.types.at_limit(0) {
+                Some(_) => "too many events of one type are set aside, or its table has reached max.pending",
+                None => "its table has reached max.pending",
+            };
+            vec![stalled(cause).after(WORKER_TIME, progress)]
         }
         SubscriptionState::Delivering => Vec::from_iter(seen.missing_topics.iter().map(|topic| {
             let missing = codes::TOPIC_MISSING.of(subject, format!("{topic} does not exist"));
@@ -123,7 +127,7 @@ pub(super) fn problems(
     let blocker = blocker.map(|blocker| format!("; {blocker}")).unwrap_or_default();
     let events = |count, state| format!("{count} {state} event{}{blocker}", if count == 1 { "" } else { "s" });
     if queue.is_outdated {
-        problems.push(codes::FUNCTIONS_OUTDATED.of(subject, "with them, one bad event can hold up other keys"));
+        problems.push(codes::FUNCTIONS_OUTDATED.of(subject, "with them, workers cannot request event types"));
     }
     if let Some(holder) = &queue.holder {
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));

@@ -1,4 +1,4 @@
-//! `ui.allow.event.actions` allows four changes, and only on this machine or with a login.
+//! `ui.allow.event.actions` allows five changes, and only on this machine or with a login.
 
 use pillion_console::Console;
 
@@ -7,8 +7,13 @@ use crate::scene::{console, post, request};
 use crate::secured::{Secured, basic, send};
 
 const ON: (&str, &str) = ("ui.allow.event.actions", "true");
-const ACTIONS: [&str; 4] =
-    ["/api/dead-letters/dismiss", "/api/dead-letters/replay", "/api/subscription/retry", "/api/subscription/discard"];
+const ACTIONS: [&str; 5] = [
+    "/api/dead-letters/dismiss",
+    "/api/dead-letters/replay",
+    "/api/subscription/retry",
+    "/api/subscription/discard",
+    "/api/subscription/redeliver",
+];
 
 /// Checks the changes that get past the guard when the console's page sends them, and that the page offers them.
 async fn assert_allowed(console: &Console, headers: &str, expected: &[&str]) {

@@ -50,6 +50,7 @@ pub(crate) const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/subscription?name=shop", "", 403, 200),
     ("/api/subscription/retry", r#"{"name":"shop"}"#, 403, 403),
     ("/api/subscription/discard", r#"{"name":"shop","seq":1}"#, 403, 403),
+    ("/api/subscription/redeliver", r#"{"name":"shop","topic":"a","partition":0,"offset":0}"#, 403, 403),
     ("/api/sagas", "", 403, 403),
     ("/api/saga?id=1", "", 403, 403),
     ("/api/traces", "", 403, 403),

@@ -46,12 +46,21 @@ pub(crate) const CONTEXT: &str =
 /// Creates a subscription's table with pillion's own SQL, and inserts two events of the key `42` and a binary one.
 pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result<()> {
     let mut sql = format!("CREATE SCHEMA IF NOT EXISTS {schema};");
-    let template = include_str!("../../../cdc/src/subscription/schema.sql");
+    // Only pillion uses the rest of the file.
+    let template = include_str!("../../../cdc/src/subscription/schema.sql").split("-- For pillion only").next();
+    let template =
+        template.unwrap_or_default().replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql"));
     for (index, part) in template.split(['{', '}']).enumerate() {
         sql += &match part.strip_prefix("table") {
             _ if index % 2 == 0 => part.to_owned(),
             Some(suffix) => format!("{schema}.\"{name}{suffix}\""),
             None if part == "sequence" => format!("'{schema}.\"{name}_seq_seq\"'"),
+            None if part == "event_columns" => {
+                "id, type, key, payload, encoding, topic, partition, record_offset, lane".to_owned()
+            }
+            None if part == "type_name" => "coalesce(e.type, e.topic)".to_owned(),
+            None if part == "lock" => "pg_advisory_xact_lock(1)".to_owned(),
+            None if part == "set_aside_max" => "100".to_owned(),
             None if part.ends_with("revision") => "2".to_owned(),
             None if part.starts_with("index") => format!("\"{name}_{part}\""),
             None if ["comment", "channel"].contains(&part) => format!("'{name}'"),

@@ -18,6 +18,7 @@ on.error = "dead-letter"    # set aside a row that cannot be published, and cont
 on.failure = "pause"        # retry a failed connector, while everything else keeps running
 on.gap = "recover"          # after a failover, publish the missed rows from the outbox
 outbox.retention.ms = "7d"  # delete rows this long after they were published
+log.retention.ms = "7d"     # keep events in their topics this long, for redelivery and new services; -1 is for ever
 
 # To let Kafka consumers start before the first event, name their topics, each with its number of partitions.
 # declared.topics = ["outbox.event.order:3"]

@@ -11,6 +11,7 @@
 pub(super) mod condition;
 pub(super) mod console;
 mod document;
+mod event_types;
 mod look;
 pub(super) mod problems;
 mod rates;

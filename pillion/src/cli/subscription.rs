@@ -2,8 +2,10 @@
 
 mod events;
 mod init;
+mod redeliver;
 mod reset;
 mod status;
+mod types;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
@@ -14,6 +16,7 @@ use super::process::{self, Kind};
 use crate::config::{self, Layers};
 
 pub(super) use status::Inspection;
+pub(super) use types::shown_name as shown_type_name;
 
 /// Set up and operate the delivery of topics into a PostgreSQL table
 #[derive(Debug, Args)]
@@ -21,9 +24,10 @@ pub(super) use status::Inspection;
 Examples:
   pillion subscription status
   pillion subscription failing billing
+  pillion subscription redeliver billing --key 42
 
-A subscription runs in `pillion run`, `dev` or `cdc`. Your service takes its events with
-`SELECT * FROM pillion.received_events_take()`, in the transaction that handles them.")]
+A subscription runs in `pillion run`, `dev` or `cdc`. Your service's workers take its events with
+SQL, in the transaction that handles them. See docs/subscriptions.md.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -37,6 +41,8 @@ enum Command {
     Failing(events::Failing),
     Retry(events::Retry),
     Discard(events::Discard),
+    Ignore(types::Ignore),
+    Redeliver(redeliver::Redeliver),
     #[command(alias = "reset-offsets")]
     Reset(reset::Reset),
 }
@@ -66,6 +72,8 @@ impl Arguments {
                 Command::Failing(failing) => failing.execute().await,
                 Command::Retry(retry) => retry.execute().await,
                 Command::Discard(discard) => discard.execute().await,
+                Command::Ignore(ignore) => ignore.execute().await,
+                Command::Redeliver(redeliver) => Box::pin(redeliver.execute()).await,
                 Command::Reset(reset) => reset.execute().await,
             }
         })

@@ -121,7 +121,8 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
     let content = named("error:", &event.error).or(event.summary.clone());
     let consumers = event.consumers.iter().map(|one| {
         let detail = one.detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default();
-        format!("{} {}: {}{detail}", one.kind.replace('-', " "), one.name, one.state)
+        let outcome = one.outcome.map(|outcome| format!(", {}", outcome.replace('-', " "))).unwrap_or_default();
+        format!("{} {}: {}{outcome}{detail}", one.kind.replace('-', " "), one.name, one.state)
     });
     let sender = named("from", &event.sender);
     for line in [ids].into_iter().chain(content).chain(sender).chain(consumers).filter(|line| !line.is_empty()) {

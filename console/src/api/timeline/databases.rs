@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use pillion_cdc::internal::lookup::{Row, Term, outbox_rows, scheduled_rows};
-use pillion_cdc::internal::subscription::{Received, received};
+use pillion_cdc::internal::subscription::received;
 use pillion_client::internal::topic_operations;
 use pillion_client::{AclOperation, Client, TopicListing};
 use pillion_trace_context::redact;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Consumer, Event, Lookup, STEP_TIME_MAX, Timeline};
+use super::subscriptions::merge;
+use super::{Event, Lookup, STEP_TIME_MAX, Timeline};
 use crate::api::change::{plain_key, shortened};
 
 /// The rows of one table that are shown without a record, and of all tables.
@@ -19,7 +20,7 @@ const ALL_ROWS_MAX: usize = 150;
 
 pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut Timeline) {
     let term = Term { text: &lookup.term, key: &plain_key(&lookup.term), limit: ROWS_MAX + 1 };
-    let positions: Vec<_> = timeline.events.iter().filter_map(Event::position).collect();
+    let sought: Vec<_> = timeline.events.iter().filter_map(|event| event.sought.clone()).collect();
     let ids: Vec<_> = timeline.events.iter().filter_map(|event| event.id.clone()).collect();
     if lookup.denied.hides(None) {
         timeline.note("Rows are not shown if an ACL denies you their topic, or if their topic is unknown.");
@@ -27,7 +28,7 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
     let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, lookup, timeline };
     for config in &lookup.subscriptions {
         let source = format!("subscription {}", config.name);
-        if let Some(found) = reader.read(&source, received(config, term, &positions)).await {
+        if let Some(found) = reader.read(&source, received(config, term, &sought)).await {
             let mut others = merge(&config.name, found, topics, &mut reader.timeline.events);
             others.retain(|event| lookup.topics.is_empty() || lookup.topics.contains(&event.source));
             reader.add(&source, others);
@@ -99,47 +100,7 @@ impl Reader<'_> {
     }
 }
 
-/// Sets a subscription's state in `events`, and returns its waiting events that are not among them.
-fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Event]) -> Vec<Event> {
-    let set = |event: &mut Event, state, detail| {
-        event.consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
-        event.consumers.push(Consumer { kind: "subscription", name: name.to_owned(), state, detail });
-    };
-    // Equal names and offsets mean nothing in another cluster, or in a recreated topic.
-    let next_offset = |event: &Event| {
-        let id = topics.iter().find(|topic| topic.name == event.source)?.topic_id.to_string();
-        let wanted = (&event.source, &id, event.partition?);
-        found.offsets.iter().find(|(topic, id, partition, _)| (topic, id, *partition) == wanted).map(|one| one.3)
-    };
-    for event in events.iter_mut() {
-        if let Some(next) = next_offset(event) {
-            set(event, if Some(next) > event.offset { "passed" } else { "waiting" }, None);
-        }
-    }
-    let mut others = Vec::new();
-    for waiting in found.events {
-        let failure = format!("attempts: {}; {}", waiting.attempts, waiting.row.error.as_deref().unwrap_or("no error"));
-        let (state, detail) = match waiting.blocked_by {
-            _ if waiting.attempts > 0 => ("failing", Some(format!("seq {}; {failure}", waiting.seq))),
-            Some(seq) => ("blocked", Some(format!("seq {seq} has the same key and is failing"))),
-            None => ("pending", None),
-        };
-        let (partition, offset) = (Some(waiting.partition), Some(waiting.offset));
-        let topic = Some(waiting.row.source.clone());
-        let mut own = Event { topic, partition, offset, error: None, ..event("record", waiting.row) };
-        match events.iter_mut().find(|event| event.position() == own.position() && next_offset(event).is_some()) {
-            Some(event) => set(event, state, detail),
-            None if waiting.is_match => {
-                set(&mut own, state, detail);
-                others.push(own);
-            }
-            None => {}
-        }
-    }
-    others
-}
-
-fn event(kind: &'static str, row: Row) -> Event {
+pub(super) fn event(kind: &'static str, row: Row) -> Event {
     let Row { source, topic, timestamp_ms, key, id, event_type, trace_id, payload, error } = row;
     let summary = payload.map(|payload| shortened(&payload, 500));
     Event { kind, source, topic, timestamp_ms, key, id, event_type, trace_id, summary, error, ..Event::default() }

@@ -1,6 +1,7 @@
 //! An entry of a timeline, and its progress in each group and subscription.
 
 use pillion_cdc::internal::letters::LetterId;
+use pillion_cdc::internal::subscription::Sought;
 use pillion_client::batches::RecordSummary;
 use serde::Serialize;
 
@@ -48,6 +49,9 @@ pub struct Event {
     /// The topic of an event that was found in a database.
     #[serde(skip)]
     pub(super) topic: Option<String>,
+    /// The headers and the position by which subscriptions know a record.
+    #[serde(skip)]
+    pub(super) sought: Option<Sought>,
     #[serde(skip)]
     pub(super) letter: Option<LetterId>,
     /// The group and the original record of a share group's dead letter.
@@ -64,6 +68,8 @@ pub struct Consumer {
     pub name: String,
     /// One of the states in docs/timeline.md.
     pub state: &'static str,
+    /// For a subscription, one of the outcomes in docs/timeline.md, if it is known.
+    pub outcome: Option<&'static str>,
     /// The failure that holds the event up.
     pub detail: Option<String>,
 }
@@ -71,6 +77,9 @@ pub struct Consumer {
 impl Event {
     pub(super) fn of_record(topic: &str, partition: i32, record: &RecordSummary, preview: &Preview) -> Self {
         let name = |text: &str| shortened(text, NAME_BYTES_MAX);
+        let whole = |text: Option<&str>| {
+            text.filter(|text| text.len() <= TEXT_BYTES_MAX && !text.contains('\0')).map(str::to_owned)
+        };
         let reason = preview.header("__dlq.errors.message").or(preview.header("pillion.dead-letter.reason"));
         let change = preview.change().filter(|_| reason.is_none());
         let summary = change.as_ref().map_or_else(|| preview.value_text(), |change| change.summary.as_str().into());
@@ -89,6 +98,13 @@ impl Event {
             trace_id: preview.trace_id(),
             summary: Some(shortened(&summary, TEXT_BYTES_MAX)),
             error: reason.map(|reason| shortened(reason, TEXT_BYTES_MAX)),
+            sought: Some(Sought {
+                topic: topic.to_owned(),
+                partition,
+                offset: record.offset,
+                id: whole(preview.header("id")).filter(|id| !id.is_empty()),
+                event_type: whole(preview.header("type").or_else(|| preview.header("eventType"))),
+            }),
             letter: reason.map(|_| LetterId::new(&preview.whole_headers(), partition, record.offset, record.timestamp)),
             origin: preview.header("__dlq.errors.group").map(name).zip(preview.origin()),
             ..Self::default()

@@ -61,7 +61,7 @@ fn compare(group: &GroupListing, positions: &[PartitionLag], timeline: &mut Time
             Some(position) if position.committed > event.offset => before,
             _ => after,
         };
-        event.consumers.push(Consumer { kind, name: shortened(name, 255), state, detail: None });
+        event.consumers.push(Consumer { kind, name: shortened(name, 255), state, outcome: None, detail: None });
         if event.consumers.len() > GROUPS_PER_EVENT_MAX {
             event.consumers.remove(event.consumers.iter().rposition(|one| one.state == "passed").unwrap_or(0));
             is_cut = true;

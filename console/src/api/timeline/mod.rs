@@ -8,6 +8,7 @@ mod groups;
 mod partition;
 mod placement;
 mod senders;
+mod subscriptions;
 mod topics;
 
 use std::sync::Arc;

@@ -21,14 +21,15 @@ BEGIN
                 EXECUTE format('LOCK %s', it.relation);
                 EXECUTE format('SELECT EXISTS (TABLE %s)', it.relation) INTO has_rows;
                 -- A subscription's other tables hold no events.
-                IF has_rows AND replace(it.name, 'pillion_aside.', 'public.') NOT IN (SELECT name || unnest('{_failures,_owner,_offsets,_checkpoints,_ids}'::text[])
+                IF has_rows AND replace(it.name, 'pillion_aside.', 'public.') NOT IN (SELECT name || unnest('{_failures,_owner,_offsets,_checkpoints,_ids,_types,_workers,_skipped}'::text[])
                     FROM pillion_dev_watched WHERE publication IS NULL)
                 THEN
                     CREATE SCHEMA IF NOT EXISTS pillion_replaced;
                     EXECUTE format('CREATE TABLE pillion_replaced.%I AS TABLE %s',
                         left(it.relname, 48) || '_' || it.relation::oid, it.relation);
                 END IF;
-                EXECUTE format('DROP FUNCTION IF EXISTS %I.%I(integer); DROP TABLE %s', it.nspname, it.relname || '_take', it.relation);
+                EXECUTE format('DROP FUNCTION IF EXISTS %1$I.%2$I(integer), %1$I.%3$I(text[], integer); DROP TABLE %4$s',
+                    it.nspname, it.relname || '_take', it.relname || '_take_types', it.relation);
             END LOOP;
             RETURN;
         EXCEPTION
@@ -117,6 +118,9 @@ BEGIN
                 EXECUTE format('CREATE SCHEMA IF NOT EXISTS %2$I; ALTER TABLE %1$s SET SCHEMA %2$I', it.relation, target);
                 IF to_regprocedure(format('%I.%I(integer)', source, it.relname || '_take')) IS NOT NULL THEN
                     EXECUTE format('ALTER FUNCTION %I.%I(integer) SET SCHEMA %I', source, it.relname || '_take', target);
+                END IF;
+                IF to_regprocedure(format('%I.%I(text[], integer)', source, it.relname || '_take_types')) IS NOT NULL THEN
+                    EXECUTE format('ALTER FUNCTION %I.%I(text[], integer) SET SCHEMA %I', source, it.relname || '_take_types', target);
                 END IF;
             END LOOP;
             RETURN;

@@ -5,8 +5,9 @@ use std::io::Write;
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::internal::subscription::{SubscriptionConfig, remembered_for};
-use pillion_cdc::internal::{republish_row, republishes_older};
+use pillion_cdc::internal::{republish_row, republishes_older, shell_word};
 use pillion_cdc::outbox::{self, Plan, RepublishError, RepublishFrom, Republished};
+use pillion_console::internal::problems::commands;
 use pillion_trace_context::causes;
 use serde_json::{Value, json};
 
@@ -24,7 +25,8 @@ Examples:
   pillion outbox republish --connector orders --id 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
 
 For --from, stop the connector first. The records are the same as its own. Consumers may get an event
-a second time, with the same id; an inbox table filters such duplicates.
+a second time, with the same id; an inbox table filters such duplicates. Subscriptions skip them, so
+use `pillion subscription redeliver` to have a service handle an event again.
 
 Rows are sent in commit order if the server knows it (--from LSN, or track_commit_timestamp).
 Otherwise they are ordered by their insertion, which precedes their commit, so choose a --from TIME
@@ -72,6 +74,7 @@ impl Republish {
                 true => writeln!(std::io::stdout(), "{}", document(&plan, &done, self.dry_run))?,
                 false => write_done(&done)?,
             }
+            self.note_subscriptions(done.topics.keys(), "--since TIME")?;
             match done.left_out.len() {
                 0 => Ok(()),
                 count => bail!("{count} rows were skipped"),
@@ -122,7 +125,29 @@ impl Republish {
             (false, true) => format!("would publish {id} to {topic}"),
             (false, false) => format!("published {id} to {topic}"),
         };
-        Ok(writeln!(std::io::stdout(), "{line}")?)
+        writeln!(std::io::stdout(), "{line}")?;
+        self.note_subscriptions([&topic], &format!("--id {}", shell_word(id).unwrap_or_else(|| "ID".to_owned())))
+    }
+
+    /// Says which subscriptions skip the events of these topics that they have received before.
+    fn note_subscriptions<'a>(&self, topics: impl IntoIterator<Item = &'a String>, choice: &str) -> Result<()> {
+        let topics = Vec::from_iter(topics);
+        let (_, all) = self.connectors.with_subscriptions()?;
+        let skipping = all
+            .iter()
+            .filter(|config| config.skips_repeats() && topics.iter().any(|topic| config.topic_filter()(topic)));
+        let names = Vec::from_iter(skipping.map(|config| config.name.as_str()));
+        let name = match names[..] {
+            [] => return Ok(()),
+            [name] => name,
+            _ => "NAME",
+        };
+        let note = commands::with_files(&format!(
+            "Subscriptions skip the events that they have received before ({}). To have a service handle one again, \
+             run `pillion subscription redeliver {name} {choice}`.",
+            names.join(", ")
+        ));
+        if self.json { Ok(writeln!(std::io::stderr(), "{note}")?) } else { Ok(writeln!(std::io::stdout(), "{note}")?) }
     }
 }
 

@@ -27,6 +27,7 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     if let Some(console) = &look.console {
         write_schedules(out, console)?;
         write_subscriptions(out, console)?;
+        super::event_types::write(out, &console.subscriptions)?;
         if let Some(Backups { destination: Some(url), newest_ms, .. }) = &console.backups {
             writeln!(out, "\nlast backup to {}: {}", escaped(url), newest_ms.map_or("none".to_owned(), instant))?;
         }

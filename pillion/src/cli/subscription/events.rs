@@ -49,7 +49,8 @@ Examples:
   pillion subscription discard billing --seq 1207
   pillion subscription discard billing --key 42 --with-backlog
 
-A discarded event is never handled. Its record stays in the topic, at the printed offset.")]
+A discarded event is not handled. While its topic has it, `pillion subscription redeliver NAME
+--discarded` gets it back.")]
 pub(super) struct Discard {
     #[command(flatten)]
     events: EventFlags,

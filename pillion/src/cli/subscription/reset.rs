@@ -4,10 +4,11 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{ResetMode, reset};
+use pillion_cdc::internal::subscription::{ResetMode, expired_before, reset};
 use pillion_client::internal::reset::Target;
 use serde_json::json;
 
+use super::redeliver::write_expired;
 use super::{CommonFlags, only};
 use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::group::{Place, parse_target, plan_document, write_plan};
@@ -20,9 +21,10 @@ use crate::cli::text::write_json;
     after_help = "\
 Examples:
   pillion subscription reset billing --topic orders:0 --to start --execute
-  pillion subscription reset billing --all-topics --to 2026-01-31T12:00:00Z --forget-ids --execute
+  pillion subscription reset billing --all-topics --to current --execute
 
-The subscription may be running. Events that are already in its table stay there."
+The subscription may be running. Events that are already in its table stay there, unless they are
+delivered again. To handle events again, use `pillion subscription redeliver` instead."
 )]
 pub(super) struct Reset {
     /// Subscription name
@@ -36,7 +38,7 @@ pub(super) struct Reset {
     /// New position: start, end, current, an offset, or a time (UTC unless it has an offset, or @MILLISECONDS)
     #[arg(long, value_name = "POSITION", value_parser = parse_target)]
     to: Target,
-    /// Forget the delivered events of all topics, so that those after the new position take effect again
+    /// Forget the delivered events of these topics, so that those after the new position take effect again
     #[arg(long)]
     forget_ids: bool,
     /// Go back even beyond the remembered events, so that older ones take effect again
@@ -71,6 +73,7 @@ impl Reset {
         if planned.is_empty() {
             bail!("none of the subscribed topics exists, so there is nothing to reset");
         }
+        let expired = expired_before(&config, &is_selected, self.to).await?;
         if self.execute {
             let mode = if self.forget_ids {
                 ResetMode::MoveAndForget
@@ -84,16 +87,17 @@ impl Reset {
         let mut stdout = std::io::stdout().lock();
         if self.common.json {
             let partitions = plan_document(&planned);
-            let document = json!({ "subscription": self.name, "executed": self.execute, "partitions": partitions });
+            let document = json!({ "subscription": self.name, "executed": self.execute, "partitions": partitions, "expired": expired });
             return Ok(write_json(&mut stdout, &document)?);
         }
         write_plan(&mut stdout, &planned, ">STORED", self.execute)?;
         if !self.forget_ids && planned.iter().any(|plan| plan.current > Some(plan.offset)) {
             writeln!(
                 stdout,
-                "\nevents that were delivered within deduplicate.retention.ms are skipped, unless you add --forget-ids"
+                "\nevents that were delivered within deduplicate.retention.ms are skipped, unless you add --forget-ids. \
+                 `pillion subscription redeliver` repeats only the events that you choose"
             )?;
         }
-        Ok(())
+        Ok(write_expired(&mut stdout, &expired)?)
     }
 }

@@ -5,10 +5,12 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::checks::Verdict;
-use pillion_cdc::internal::subscription::{Offsets, Queue, SubscriptionConfig, SubscriptionError, offsets, queue};
+use pillion_cdc::internal::subscription::{
+    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, event_types, offsets, queue,
+};
 use serde_json::{Value, json};
 
-use super::CommonFlags;
+use super::{CommonFlags, types};
 use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::status::condition;
 use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
@@ -17,7 +19,7 @@ use crate::config::Process;
 /// The age from which an event suggests that no worker runs.
 const STALE_MS: u64 = 60_000;
 
-/// Show the waiting events, the lag and the problems of subscriptions
+/// Show the waiting events, the event types, the lag and the problems of subscriptions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -39,6 +41,8 @@ pub(super) struct Status {
 pub(crate) struct Inspection {
     config: SubscriptionConfig,
     queue: Result<Queue, SubscriptionError>,
+    /// There are none if the database cannot be used.
+    types: EventTypes,
     /// `None` if the database cannot be used.
     offsets: Option<Result<Offsets, SubscriptionError>>,
     /// The failure that its process has reported.
@@ -65,6 +69,7 @@ impl Status {
                 )?;
                 let rows = findings.iter().map(|(check, verdict, text)| row([&verdict.to_string(), check, text]));
                 write_columns(&mut stdout, &rows.collect::<Vec<_>>())?;
+                types::write(&mut stdout, &inspection.types.all)?;
             }
             documents.push(inspection.document());
         }
@@ -78,9 +83,13 @@ impl Status {
 
 impl Inspection {
     pub(crate) async fn of(config: SubscriptionConfig, process: &Process) -> Self {
-        let queue = queue(&config, 20).await;
+        let read = async { Ok((queue(&config, 20).await?, event_types(&config).await?)) };
+        let (queue, types) = match read.await {
+            Ok((queue, types)) => (Ok(queue), types),
+            Err(error) => (Err(error), EventTypes::default()),
+        };
         let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
-        Self { failure: condition::of_subscription(&config, process).await, config, queue, offsets }
+        Self { failure: condition::of_subscription(&config, process).await, config, queue, types, offsets }
     }
 
     /// Each with its check's name.
@@ -109,6 +118,7 @@ impl Inspection {
             false => ("table", Verdict::Passed, pending),
         }];
         findings.extend(of_handlers(queue, name));
+        findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
             Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
                 if !is_running {
@@ -141,6 +151,17 @@ impl Inspection {
         findings
     }
 
+    fn of_types(&self) -> Vec<String> {
+        let SubscriptionConfig { name, pending_max, .. } = &self.config;
+        let limit = self.types.at_limit(*pending_max).map(|full| {
+            format!("delivery waits, because {} events of the type {:?} are set aside", full.set_aside, full.name)
+        });
+        limit
+            .into_iter()
+            .chain(self.types.all.iter().filter_map(|event_type| types::advice(name, event_type)))
+            .collect()
+    }
+
     fn document(&self) -> Value {
         let offsets = self.offsets.as_ref().and_then(|offsets| offsets.as_ref().ok());
         let problems = self.findings().into_iter().filter(|(_, verdict, _)| *verdict == Verdict::Failed);
@@ -148,6 +169,7 @@ impl Inspection {
             "subscription": self.config.name,
             "table": self.config.table.to_string(),
             "queue": self.queue.as_ref().ok(),
+            "types": self.types.all,
             "partitions": offsets.map(|offsets| &offsets.partitions),
             "missingTopics": offsets.map(|offsets| &offsets.missing_topics),
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),

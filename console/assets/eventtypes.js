@@ -1,0 +1,49 @@
+// Event types: the services that handle each one, and its events that are set aside or ignored.
+
+import { Table, breakable, setChildren, tag } from "./dom.js";
+import { count } from "./format.js";
+
+const STATES = {
+  handled: ["handled", "good"],
+  "handler-missing": ["handler missing", "warn"],
+  "no-handler": ["no handler", ""],
+  ignored: ["ignored", ""],
+  "ignored-by-command": ["ignored by command", ""],
+};
+// The counts of more services are added up.
+const NAMED_SERVICES_MAX = 3;
+
+const typeName = ({ name }) => breakable(name || "(other types)");
+
+// The types of one subscription.
+export function typeTable() {
+  return new Table([
+    { title: "Type", node: typeName },
+    { title: "State", class: "words", update: (cell, type) => setChildren(cell, [tag(...(STATES[type.state] ?? [type.state]))]) },
+    { title: "Set aside", class: "number", text: (type) => count(type.setAside) },
+    { title: "Ignored", class: "number", text: (type) => count(type.ignored) },
+  ], { key: (type) => type.name, label: "Event types", empty: "No worker has requested a type." });
+}
+
+// The types of all subscriptions, for the rows of `typesByName`.
+export function handlerTable() {
+  const handlers = ({ services }) => services.filter((type) => type.state === "handled").map((type) => type.service).join(", ") || "–";
+  return new Table([
+    { title: "Event type", node: typeName },
+    { title: "Handled by", text: handlers },
+    { title: "Set aside", text: ({ services }) => counts(services, "setAside") },
+    { title: "Ignored", text: ({ services }) => counts(services, "ignored") },
+  ], { key: (row) => row.name, label: "Event types" });
+}
+
+export function typesByName(subscriptions) {
+  const all = subscriptions.flatMap(({ name, types = [] }) => types.map((type) => ({ ...type, service: name })));
+  const rows = [...Map.groupBy(all, (type) => type.name)].map(([name, services]) => ({ name, services }));
+  return rows.sort((one, other) => one.name.localeCompare(other.name));
+}
+
+function counts(services, field) {
+  const counted = services.filter((type) => type[field] > 0);
+  if (counted.length <= NAMED_SERVICES_MAX) return counted.map((type) => `${count(type[field])} in ${type.service}`).join(", ") || "–";
+  return `${count(counted.reduce((sum, type) => sum + type[field], 0))} in ${counted.length} services`;
+}

@@ -1,0 +1,120 @@
+//! Derives each event's state and outcome in one subscription from its tables.
+
+use pillion_cdc::internal::subscription::{Received, WaitingEvent};
+use pillion_client::TopicListing;
+
+use super::databases::event;
+use super::{Consumer, Event};
+
+/// The clocks of the sender and of the receiver's database may differ by this much.
+const CLOCK_SKEW_MS: i64 = 2000;
+
+/// The values of [`Consumer`]'s fields `state`, `outcome` and `detail`.
+type Progress = (&'static str, Option<&'static str>, Option<String>);
+
+/// Sets a subscription's progress in `events`, and returns its waiting events that are not among them.
+pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Event]) -> Vec<Event> {
+    let set = |event: &mut Event, (state, outcome, detail): Progress| {
+        event.consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
+        event.consumers.push(Consumer { kind: "subscription", name: name.to_owned(), state, outcome, detail });
+    };
+    // Equal names and offsets mean nothing in another cluster, or in a recreated topic.
+    let next_offset = |event: &Event| {
+        let id = topics.iter().find(|topic| topic.name == event.source)?.topic_id.to_string();
+        let wanted = (&event.source, &id, event.partition?);
+        found.offsets.iter().find(|(topic, id, partition, _)| (topic, id, *partition) == wanted).map(|one| one.3)
+    };
+    for event in events.iter_mut() {
+        match next_offset(event) {
+            Some(next) if Some(next) > event.offset => set(event, ("passed", outcome_of_passed(event, &found), None)),
+            Some(_) => set(event, ("waiting", None, None)),
+            None => {}
+        }
+    }
+
+    let mut others = Vec::new();
+    for waiting in found.events {
+        let progress = progress_of_waiting(&waiting);
+        let (partition, offset) = (Some(waiting.partition), Some(waiting.offset));
+        let topic = Some(waiting.row.source.clone());
+        let mut own = Event { topic, partition, offset, error: None, ..event("record", waiting.row) };
+        match events.iter_mut().find(|event| event.position() == own.position() && next_offset(event).is_some()) {
+            Some(event) => set(event, progress),
+            None if waiting.is_match => {
+                set(&mut own, progress);
+                others.push(own);
+            }
+            None => {}
+        }
+    }
+    others
+}
+
+fn progress_of_waiting(waiting: &WaitingEvent) -> Progress {
+    let WaitingEvent { seq, attempts, .. } = waiting;
+    if waiting.is_set_aside {
+        return ("passed", Some("set-aside"), Some(format!("seq {seq}; no worker requests its type")));
+    }
+    let outcome = waiting.is_taken.then_some("being-handled");
+    match waiting.blocked_by {
+        _ if *attempts > 0 => {
+            let error = waiting.row.error.as_deref().unwrap_or("no error");
+            ("failing", outcome, Some(format!("seq {seq}; attempts: {attempts}; {error}")))
+        }
+        Some(blocker) => ("blocked", outcome, Some(format!("seq {blocker} has the same key and is failing"))),
+        None => ("pending", outcome, None),
+    }
+}
+
+/// The outcome of a record that the subscription has passed, or `None` if its tables no longer show that.
+fn outcome_of_passed(event: &Event, found: &Received) -> Option<&'static str> {
+    let (topic, partition, offset) = event.position()?;
+    if let Some((.., is_discarded)) = found.skipped.iter().find(|it| (&it.0, it.1, it.2) == (&topic, partition, offset))
+    {
+        return Some(if *is_discarded { "discarded" } else { "ignored" });
+    }
+    // A republished event waits under the position of its first record.
+    let is_same =
+        |waiting: &WaitingEvent| waiting.row.source == topic && event.id.is_some() && waiting.row.id == event.id;
+    let was_delivered = found.delivered_from.iter().any(|it| (&it.0, it.1) == (&topic, partition) && it.2 <= offset);
+    if !was_delivered || found.events.iter().any(is_same) {
+        return None;
+    }
+    // A worker that takes every type may delete an event for which it has no handler.
+    let is_certain =
+        event.timestamp_ms? - CLOCK_SKEW_MS > found.any_type_taken_ms? || found.any_type_taken_ms == Some(0);
+    Some(if is_certain { "handled" } else { "taken" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_passed_event_counts_as_handled_only_if_nothing_else_can_have_happened() {
+        let event = Event {
+            source: "orders".to_owned(),
+            partition: Some(0),
+            offset: Some(7),
+            timestamp_ms: Some(100_000),
+            ..Event::default()
+        };
+        let outcome = |delivered_from, skipped: Option<bool>, any_type_taken_ms| {
+            let found = Received {
+                offsets: Vec::new(),
+                events: Vec::new(),
+                delivered_from: vec![("orders".to_owned(), 0, delivered_from)],
+                skipped: Vec::from_iter(skipped.map(|is_discarded| ("orders".to_owned(), 0, 7, is_discarded))),
+                any_type_taken_ms,
+            };
+            outcome_of_passed(&event, &found)
+        };
+        assert_eq!(outcome(7, None, Some(0)), Some("handled"));
+        assert_eq!(outcome(7, None, Some(50_000)), Some("handled"));
+        assert_eq!(outcome(7, None, Some(101_000)), Some("taken"));
+        assert_eq!(outcome(7, Some(true), Some(0)), Some("discarded"));
+        assert_eq!(outcome(8, Some(false), Some(0)), Some("ignored"));
+        assert_eq!(outcome(8, None, Some(0)), None);
+        assert_eq!(outcome(7, None, None), None);
+    }
+}

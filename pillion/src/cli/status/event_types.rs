@@ -1,0 +1,71 @@
+//! The table of `pillion status` that shows which service handles which event type.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use pillion_cdc::internal::subscription::{EventType, TypeState};
+use pillion_console::internal::Subscription;
+
+use crate::cli::subscription::shown_type_name;
+use crate::cli::text::Table;
+
+const ROWS_MAX: usize = 40;
+/// The counts of more services are added up.
+const NAMED_SERVICES_MAX: usize = 3;
+
+pub(super) fn write(out: &mut impl Write, subscriptions: &[Subscription]) -> io::Result<()> {
+    let mut by_name: BTreeMap<&str, Vec<(&str, &EventType)>> = BTreeMap::new();
+    for subscription in subscriptions {
+        for event_type in &subscription.types {
+            by_name.entry(shown_type_name(event_type)).or_default().push((&subscription.name, event_type));
+        }
+    }
+    if by_name.is_empty() {
+        return Ok(());
+    }
+
+    let mut table = Table::new(["EVENT TYPE", "HANDLED BY", "SET ASIDE", "IGNORED"]);
+    for (name, services) in by_name.iter().take(ROWS_MAX) {
+        let handlers = services.iter().filter(|(_, event_type)| event_type.state == TypeState::Handled);
+        let handlers = Vec::from_iter(handlers.map(|(service, _)| *service)).join(", ");
+        table.push([
+            (*name).to_owned(),
+            if handlers.is_empty() { "-".to_owned() } else { handlers },
+            counts(services, |event_type| event_type.set_aside),
+            counts(services, |event_type| event_type.ignored),
+        ]);
+    }
+    writeln!(out)?;
+    table.write(out)?;
+    if by_name.len() > ROWS_MAX || subscriptions.iter().any(|subscription| subscription.has_more_types) {
+        writeln!(out, "`pillion subscription status` lists all event types.")?;
+    }
+    Ok(())
+}
+
+fn counts(services: &[(&str, &EventType)], count: fn(&EventType) -> u64) -> String {
+    let counts = services.iter().map(|(service, event_type)| (service, count(event_type)));
+    let counts = Vec::from_iter(counts.filter(|(_, count)| *count > 0));
+    match counts.len() {
+        0 => "-".to_owned(),
+        1..=NAMED_SERVICES_MAX => {
+            Vec::from_iter(counts.iter().map(|(service, count)| format!("{count} in {service}"))).join(", ")
+        }
+        services => format!("{} in {services} services", counts.iter().map(|(_, count)| count).sum::<u64>()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_of_many_services_are_added_up() {
+        let name = "Viewed".to_owned();
+        let viewed = EventType { name, state: TypeState::NoHandler, set_aside: 7, set_aside_ms: None, ignored: 0 };
+        let services = ["a", "b", "c", "d"].map(|service| (service, &viewed));
+        assert_eq!(counts(&services, |event_type| event_type.ignored), "-");
+        assert_eq!(counts(&services[..2], |event_type| event_type.set_aside), "7 in a, 7 in b");
+        assert_eq!(counts(&services, |event_type| event_type.set_aside), "28 in 4 services");
+    }
+}
