@@ -6,6 +6,7 @@ For traces, start the service with `opentelemetry-instrument`.
 import inspect
 import json
 import logging
+import math
 import os
 import re
 import signal
@@ -14,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import psycopg
 from psycopg.rows import dict_row
@@ -27,12 +29,14 @@ except ImportError:
     HAS_OPENTELEMETRY = False
 
 SCHEMA = "pillion"  # The schema of the outbox and of the received events.
+REQUEST_SECONDS = 5  # The interval at which the worker tells the database which event types it handles.
 
 Event = dict[str, Any]
 Database = psycopg.Connection[dict[str, Any]]
 Handler = Callable[[Database, Event], object]
 Handlers = Mapping[str, Handler] | Handler
 log = logging.getLogger(__name__)
+requested_at: WeakKeyDictionary[Database, float] = WeakKeyDictionary()
 
 
 def connect() -> Database:
@@ -68,12 +72,15 @@ def serve(service: str, handlers: Handlers) -> None:
     """Handles events until SIGINT or SIGTERM. Several processes can do so at once.
 
     `handlers` has a function for each event type, or for the topic of events without a type. Events of other types
-    are discarded. Pass a single function to get every event.
+    are set aside until a worker has a handler for them. Pass a single function to get every event.
     """
     stopping = threading.Event()
     failures: list[tuple[int, str]] = []  # This outlasts a lost connection.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: stopping.set())
+    is_looping = threading.Event()
+    if isinstance(handlers, Mapping):
+        threading.Thread(target=request_while_busy, args=(handlers, is_looping, stopping), daemon=True).start()
     while not stopping.is_set():
         try:
             with untraced(), connect() as db:
@@ -82,12 +89,45 @@ def serve(service: str, handlers: Handlers) -> None:
                     db.execute("LISTEN received_events")
                 print(f"{service} is waiting for events", flush=True)
                 while not stopping.is_set():
+                    is_looping.set()
                     # Retries send no notification. A busy worker reads notifications too, or they would pile up.
                     timeout = 0 if handle_next(db, handlers, failures) else 1
                     list(db.notifies(timeout=timeout, stop_after=1))
+        except psycopg.errors.UndefinedFunction as error:
+            log.error("run `pillion setup --apply` to update the SQL functions: %s", error.diag.message_primary)
+            time.sleep(1)
         except psycopg.Error as error:
             log.warning("reconnecting in a second: %s", error)
             time.sleep(1)
+
+
+def event_types(handlers: Mapping[str, Handler]) -> list[str]:
+    """The types as plain strings, because psycopg would send the name of an enum's member instead of its value."""
+    return [str.__str__(name) for name, handler in handlers.items() if callable(handler)]
+
+
+def request_types(db: Database, handlers: Mapping[str, Handler]) -> None:
+    """Keeps the handlers' events from being set aside, and returns those that were."""
+    with db.transaction():
+        query = f"SELECT {SCHEMA}.received_events_request(%s::text[]) AS message"
+        rows = db.execute(query, [event_types(handlers)]).fetchall()
+    if db not in requested_at:
+        for row in rows:
+            log.warning("%s", row["message"])
+    requested_at[db] = time.monotonic()
+
+
+def request_while_busy(handlers: Mapping[str, Handler], is_looping: threading.Event, stopping: threading.Event) -> None:
+    """Requests the types on a second connection while a slow handler occupies the first."""
+    while not stopping.wait(REQUEST_SECONDS):
+        if not is_looping.is_set():
+            try:
+                with untraced(), connect() as db:
+                    requested_at[db] = 0  # The first connection has logged the messages.
+                    request_types(db, handlers)
+            except psycopg.Error as error:
+                log.warning("cannot request the event types: %s", error)
+        is_looping.clear()
 
 
 def handle_next(db: Database, handlers: Handlers, failures: list[tuple[int, str]]) -> bool:
@@ -97,29 +137,35 @@ def handle_next(db: Database, handlers: Handlers, failures: list[tuple[int, str]
         with db.transaction():
             db.execute(f"SELECT {SCHEMA}.received_events_fail(%s, %s)", failures[0])
         failures.clear()
+    if isinstance(handlers, Mapping) and time.monotonic() > requested_at.get(db, -math.inf) + REQUEST_SECONDS:
+        request_types(db, handlers)
     event = None
     try:
         # The span ends after the transaction, so that it records a failed commit too.
         with ExitStack() as spans, db.transaction():
-            event = db.execute(f"SELECT * FROM {SCHEMA}.received_events_take()").fetchone()
+            event = take(db, handlers)
             if event is None:
                 return False
             name = event["type"] or event["topic"]
-            handler = handlers.get(name) if isinstance(handlers, Mapping) else handlers
-            if handler:
-                spans.enter_context(consumer_span(name, event))
-                share_trace_context(db)
-                if inspect.isawaitable(handler(db, event)):
-                    raise TypeError("a handler cannot be async")
-                raise_if_aborted(db)
-            elif not event["type"]:
-                raise LookupError("the event has no type, and its topic has no handler")
+            handler = handlers[name] if isinstance(handlers, Mapping) else handlers
+            spans.enter_context(consumer_span(name, event))
+            share_trace_context(db)
+            if inspect.isawaitable(handler(db, event)):
+                raise TypeError("a handler cannot be async")
+            raise_if_aborted(db)
     except Exception as error:
         if event is None:
             raise
         log.exception("%r failed for the key %r", event["type"], event["key"])
         failures.append((event["seq"], repr(error).replace("\0", "")))
     return True
+
+
+def take(db: Database, handlers: Handlers) -> Event | None:
+    if not isinstance(handlers, Mapping):
+        return db.execute(f"SELECT * FROM {SCHEMA}.received_events_take()").fetchone()
+    query = f"SELECT * FROM {SCHEMA}.received_events_take_types(%s::text[])"
+    return db.execute(query, [event_types(handlers)]).fetchone()
 
 
 def raise_if_aborted(db: Database) -> None:

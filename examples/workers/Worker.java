@@ -13,18 +13,29 @@ import io.opentelemetry.context.propagation.TextMapGetter;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 @SuppressWarnings("try") // A scope is only closed, and never read.
 public class Worker {
     /** The schema of the outbox and of the received events. */
     static final String SCHEMA = "pillion";
 
-    /** A handler for each event type, or for the topic of events without a type. Events of other types are discarded. */
+    /** The interval at which the worker tells the database which event types it handles. */
+    static final long REQUEST_NANOS = TimeUnit.SECONDS.toNanos(5);
+
+    /**
+     * A handler for each event type, or for the topic of events without a type. Events of other types are set aside until a
+     * worker has a handler for them.
+     */
     static final Map<String, Handler> HANDLERS = Map.of("OrderPlaced", Worker::createInvoice);
 
     /** Only statements on {@code db} share the event's transaction. */
@@ -56,12 +67,57 @@ public class Worker {
         Span.wrap(SpanContext.create("1".repeat(32), "1".repeat(16), TraceFlags.getDefault(), TraceState.getDefault()));
 
     private static volatile boolean stopping;
+    private static final AtomicBoolean IS_LOOPING = new AtomicBoolean();
     private static Failure failure; // This outlasts a lost connection.
 
     static void execute(Connection db, String sql, Object... parameters) throws SQLException {
         try (var statement = db.prepareStatement(sql)) {
             for (int i = 0; i < parameters.length; i++) statement.setObject(i + 1, parameters[i]);
             statement.execute();
+        }
+    }
+
+    static Connection connect() throws SQLException {
+        var settings = new Properties();
+        settings.setProperty("prepareThreshold", "0"); // PgBouncer may not keep prepared statements.
+        var db = DriverManager.getConnection(System.getenv("JDBC_DATABASE_URL"), settings);
+        db.setAutoCommit(false);
+        return db;
+    }
+
+    /** Keeps the handlers' events from being set aside, and returns those that were. The result is for the log. */
+    static List<String> requestTypes(Connection db) throws SQLException {
+        execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        var messages = new ArrayList<String>();
+        try (var statement = db.prepareStatement("SELECT " + SCHEMA + ".received_events_request(?)")) {
+            statement.setArray(1, db.createArrayOf("text", HANDLERS.keySet().toArray()));
+            var rows = statement.executeQuery();
+            while (rows.next()) messages.add(rows.getString(1));
+        }
+        db.commit();
+        return messages;
+    }
+
+    /** Requests the types on a second connection if a slow handler occupies the first. */
+    static void requestIfBusy() {
+        if (IS_LOOPING.getAndSet(false)) return;
+        try (var scope = UNTRACED.makeCurrent(); var db = connect()) {
+            requestTypes(db);
+        } catch (SQLException error) {
+            System.err.println("cannot request the event types: " + error);
+        }
+    }
+
+    static void serve(Connection db) throws SQLException, InterruptedException {
+        requestTypes(db).forEach(System.err::println);
+        var requestedAt = System.nanoTime();
+        while (!stopping) {
+            IS_LOOPING.set(true);
+            if (System.nanoTime() - requestedAt > REQUEST_NANOS) {
+                requestTypes(db);
+                requestedAt = System.nanoTime();
+            }
+            if (!handleNext(db)) Thread.sleep(200);
         }
     }
 
@@ -72,18 +128,16 @@ public class Worker {
             failure = null;
         }
         var event = take(db);
-        if (event == null || (event.type() != null && !HANDLERS.containsKey(event.type()))) {
+        if (event == null) {
             db.commit();
-            return event != null;
+            return false;
         }
         var context = startConsumerSpan(event);
         var span = Span.fromContext(context);
         try {
-            var handler = HANDLERS.get(event.name());
-            if (handler == null) throw new IllegalStateException("the event has no type, and its topic has no handler");
             shareTraceContext(db, context);
             try (var scope = context.makeCurrent()) {
-                handler.handle(db, event);
+                HANDLERS.get(event.name()).handle(db, event);
             }
             execute(db, "SELECT 1"); // This fails after an ignored SQL error, whereas COMMIT would silently roll back.
             db.commit();
@@ -103,8 +157,10 @@ public class Worker {
         execute(db, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
         var sql = """
             SELECT seq, nullif(type, ''), id, topic, key, payload, coalesce(tracingspancontext, '')
-            FROM %s.received_events_take()""".formatted(SCHEMA);
-        try (var statement = db.createStatement(); var row = statement.executeQuery(sql)) {
+            FROM %s.received_events_take_types(?)""".formatted(SCHEMA);
+        try (var statement = db.prepareStatement(sql)) {
+            statement.setArray(1, db.createArrayOf("text", HANDLERS.keySet().toArray()));
+            var row = statement.executeQuery();
             if (!row.next()) return null;
             return new Event(row.getLong(1), row.getString(2), row.getString(3), row.getString(4), row.getString(5),
                 row.getString(6), row.getString(7));
@@ -155,19 +211,21 @@ public class Worker {
             stopping = true;
             stopped.join();
         }));
-        var settings = new Properties();
-        settings.setProperty("prepareThreshold", "0"); // PgBouncer may not keep prepared statements.
+        var timer = Executors.newSingleThreadScheduledExecutor();
+        timer.scheduleWithFixedDelay(Worker::requestIfBusy, REQUEST_NANOS, REQUEST_NANOS, TimeUnit.NANOSECONDS);
         try (var scope = UNTRACED.makeCurrent()) {
             while (!stopping) {
-                try (var db = DriverManager.getConnection(System.getenv("JDBC_DATABASE_URL"), settings)) {
-                    db.setAutoCommit(false);
-                    while (!stopping) if (!handleNext(db)) Thread.sleep(200);
+                try (var db = connect()) {
+                    serve(db);
                 } catch (SQLException error) {
-                    System.err.println("reconnecting in a second: " + error);
+                    var isOutdated = "42883".equals(error.getSQLState());
+                    var action = isOutdated ? "run `pillion setup --apply` to update the SQL functions" : "reconnecting in a second";
+                    System.err.println(action + ": " + error);
                     Thread.sleep(1000);
                 }
             }
         } finally {
+            timer.shutdownNow();
             stopped.complete(null);
         }
     }

@@ -11,10 +11,12 @@ import (
 	"os"
 	"os/signal"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
@@ -26,6 +28,9 @@ import (
 
 // The schema of the outbox and of the received events.
 const schema = "pillion"
+
+// The interval at which the worker tells the database which event types it handles.
+const requestInterval = 5 * time.Second
 
 type Event struct {
 	Seq                           int64
@@ -42,11 +47,48 @@ func createInvoice(ctx context.Context, tx pgx.Tx, event Event) error {
 	return err
 }
 
-// A handler for each event type, or for the topic of events without a type. Events of other types are discarded.
+// A handler for each event type, or for the topic of events without a type. Events of other types are set aside
+// until a worker has a handler for them.
 var handlers = map[string]func(context.Context, pgx.Tx, Event) error{"OrderPlaced": createInvoice}
 
-// A worker's failure outlasts a lost connection.
-type worker struct{ failure []any }
+type worker struct {
+	failure   []any       // The failure outlasts a lost connection.
+	isLooping atomic.Bool // The flag is set between events.
+}
+
+func eventTypes() []string {
+	types := []string{}
+	for name := range handlers {
+		types = append(types, name)
+	}
+	return types
+}
+
+// requestTypes keeps the handlers' events from being set aside, and returns those that were. The result is for the log.
+func requestTypes(ctx context.Context, db *pgx.Conn) (messages []string, err error) {
+	err = pgx.BeginTxFunc(ctx, db, pgx.TxOptions{IsoLevel: pgx.ReadCommitted}, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, "SELECT ARRAY(SELECT "+schema+".received_events_request($1))", eventTypes()).Scan(&messages)
+	})
+	return messages, err
+}
+
+// requestWhileBusy requests the types on a second connection while a slow handler occupies the first.
+func (w *worker) requestWhileBusy(running context.Context, config *pgx.ConnConfig) {
+	ctx := untraced(running)
+	for time.Sleep(requestInterval); running.Err() == nil; time.Sleep(requestInterval) {
+		if w.isLooping.Swap(false) {
+			continue
+		}
+		db, err := pgx.ConnectConfig(ctx, config)
+		if err == nil {
+			_, err = requestTypes(ctx, db)
+			db.Close(ctx)
+		}
+		if err != nil {
+			log.Printf("cannot request the event types: %v", err)
+		}
+	}
+}
 
 func (w *worker) handleNext(ctx context.Context, db *pgx.Conn) error {
 	if w.failure != nil {
@@ -62,12 +104,9 @@ func (w *worker) handleNext(ctx context.Context, db *pgx.Conn) error {
 	defer tx.Rollback(ctx)
 	var event Event
 	row := tx.QueryRow(ctx, `SELECT seq, coalesce(type, ''), coalesce(id, ''), topic,
-		coalesce(tracingspancontext, ''), key, payload FROM `+schema+".received_events_take()")
+		coalesce(tracingspancontext, ''), key, payload FROM `+schema+".received_events_take_types($1)", eventTypes())
 	if err := row.Scan(&event.Seq, &event.Type, &event.ID, &event.Topic, &event.TraceContext, &event.Key, &event.Payload); err != nil {
 		return err
-	}
-	if event.Type != "" && handlers[event.Type] == nil {
-		return tx.Commit(ctx)
 	}
 	traced, span := startConsumerSpan(event)
 	defer span.End()
@@ -87,14 +126,10 @@ func handleAndCommit(ctx context.Context, tx pgx.Tx, event Event) (err error) {
 			err = fmt.Errorf("panic: %v", cause)
 		}
 	}()
-	handler := handlers[cmp.Or(event.Type, event.Topic)]
-	if handler == nil {
-		return errors.New("the event has no type, and its topic has no handler")
-	}
 	if err := shareTraceContext(ctx, tx); err != nil {
 		return err
 	}
-	if err := handler(ctx, tx, event); err != nil {
+	if err := handlers[cmp.Or(event.Type, event.Topic)](ctx, tx, event); err != nil {
 		return err
 	}
 	// The commit fails if the handler has ignored an SQL error.
@@ -163,7 +198,19 @@ func (w *worker) serve(running context.Context, config *pgx.ConnConfig) error {
 		return err
 	}
 	defer db.Close(ctx)
+	var requestedAt time.Time
 	for running.Err() == nil {
+		w.isLooping.Store(true)
+		if time.Since(requestedAt) > requestInterval {
+			messages, err := requestTypes(ctx, db)
+			if err != nil {
+				return err
+			}
+			if requestedAt.IsZero() && len(messages) > 0 {
+				log.Print(strings.Join(messages, "\n"))
+			}
+			requestedAt = time.Now()
+		}
 		if err := w.handleNext(ctx, db); err == pgx.ErrNoRows {
 			time.Sleep(200 * time.Millisecond)
 		} else if err != nil {
@@ -185,9 +232,15 @@ func main() {
 	stopTracing := startTracing()
 	defer stopTracing()
 	var w worker
+	go w.requestWhileBusy(running, config)
 	for running.Err() == nil {
 		if err := w.serve(running, config); err != nil {
-			log.Printf("reconnecting in a second: %v", err)
+			var refusal *pgconn.PgError
+			if errors.As(err, &refusal) && refusal.Code == "42883" {
+				log.Printf("run `pillion setup --apply` to update the SQL functions: %v", err)
+			} else {
+				log.Printf("reconnecting in a second: %v", err)
+			}
 			time.Sleep(time.Second)
 		}
 	}

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import pg from "pg";
 
 const SCHEMA = "pillion"; // The schema of the outbox and of the received events.
+const REQUEST_MS = 5000; // The interval at which the worker tells the database which event types it handles.
 
 /** @typedef {{ seq: string, topic: string } & Record<"id" | "type" | "key" | "payload" | "tracingspancontext", string | null>} Event */
 /** @typedef {(db: pg.Client, event: Event) => Promise<unknown>} Handler Only queries on `db` share the event's transaction. */
@@ -31,7 +32,7 @@ export async function emit(db, aggregate, key, type, payload) {
 /**
  * Handles the events in DATABASE_URL until SIGINT or SIGTERM. Several processes can do so at once.
  * @param {Record<string, Handler>} handlers A function for each event type, or for the topic of events without a type.
- *   Events of other types are discarded.
+ *   Events of other types are set aside until a worker has a handler for them.
  */
 export async function serve(handlers) {
   if (Object.keys(handlers).length === 0) throw new TypeError("serve needs a plain object, such as { OrderPlaced: handler }");
@@ -39,21 +40,61 @@ export async function serve(handlers) {
   for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => (stopping = true));
   /** @type {string[][]} This outlasts a lost connection. */
   const failures = [];
+  const types = Object.keys(handlers);
+  let requestedAt = -Infinity;
   await untraced(async () => {
+    // While a slow handler occupies the first connection, a second one requests the types.
+    const timer = setInterval(() => {
+      if (performance.now() < requestedAt + 2 * REQUEST_MS || requestedAt === -Infinity) return;
+      requestedAt = performance.now();
+      withConnection((db) => requestTypes(db, types)).catch((error) => console.error(`cannot request the event types: ${error}`));
+    }, REQUEST_MS);
     while (!stopping) {
-      const db = new pg.Client({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 10_000, keepAlive: true });
-      db.on("error", () => {}); // The next query reports it.
       try {
-        await db.connect();
-        while (!stopping) if (!(await handleNext(db, handlers, failures))) await sleep(200);
+        await withConnection(async (db) => {
+          for (const message of await requestTypes(db, types)) console.warn(message);
+          requestedAt = performance.now();
+          while (!stopping) {
+            if (!(await handleNext(db, handlers, failures))) await sleep(200);
+            if (performance.now() < requestedAt + REQUEST_MS) continue;
+            await requestTypes(db, types);
+            requestedAt = performance.now();
+          }
+        });
       } catch (error) {
-        console.error(`reconnecting in a second: ${error}`);
+        const isOutdated = error instanceof pg.DatabaseError && error.code === "42883";
+        console.error(`${isOutdated ? "run `pillion setup --apply` to update the SQL functions" : "reconnecting in a second"}: ${error}`);
+        requestedAt = -Infinity;
         await sleep(1000);
-      } finally {
-        await db.end();
       }
     }
+    clearInterval(timer);
   });
+}
+
+/** @param {(db: pg.Client) => Promise<unknown>} work */
+async function withConnection(work) {
+  const db = new pg.Client({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 10_000, keepAlive: true });
+  db.on("error", () => {}); // The next query reports it.
+  try {
+    await db.connect();
+    await work(db);
+  } finally {
+    await db.end();
+  }
+}
+
+/**
+ * Keeps the events of these types from being set aside, and returns those that were.
+ * @param {pg.Client} db
+ * @param {string[]} types
+ * @returns {Promise<string[]>} Messages for the log.
+ */
+async function requestTypes(db, types) {
+  await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
+  const { rows } = await db.query(`SELECT ${SCHEMA}.received_events_request($1) AS message`, [types]);
+  await db.query("COMMIT");
+  return rows.map((row) => row.message);
 }
 
 /**
@@ -68,16 +109,14 @@ async function handleNext(db, handlers, failures) {
     failures.pop();
   }
   await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
-  const [event] = (await db.query(`SELECT * FROM ${SCHEMA}.received_events_take()`)).rows;
-  const name = event?.type || event?.topic;
-  const hasHandler = Object.hasOwn(handlers, name);
-  if (!event || (event.type && !hasHandler)) {
+  const [event] = (await db.query(`SELECT * FROM ${SCHEMA}.received_events_take_types($1)`, [Object.keys(handlers)])).rows;
+  if (!event) {
     await db.query("COMMIT");
-    return Boolean(event);
+    return false;
   }
+  const name = event.type || event.topic;
   try {
     await inConsumerSpan(name, event, async () => {
-      if (!hasHandler) throw new Error("the event has no type, and its topic has no handler");
       await shareTraceContext(db);
       await handlers[name](db, event);
       const { command } = await untraced(() => db.query("COMMIT"));

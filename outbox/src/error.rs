@@ -18,3 +18,15 @@ pub enum Error {
     #[error("the SQL statement failed")]
     Sqlx(#[from] ::sqlx::Error),
 }
+
+/// The failure of a worker's request for its event types.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// An earlier release has installed the subscription's SQL functions, or none has.
+    #[error("the SQL function for requesting event types does not exist; run `pillion setup --apply`")]
+    FunctionsOutdated,
+    /// Any other failure. The next request may succeed.
+    #[error(transparent)]
+    Other(#[from] Error),
+}

@@ -46,7 +46,7 @@ mod table;
 mod timer;
 mod trace;
 
-pub use error::Error;
+pub use error::{Error, RequestError};
 pub use event::Event;
 pub use received_event::ReceivedEvent;
 pub use statement::INBOX_TABLE;

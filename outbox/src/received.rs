@@ -11,9 +11,13 @@
 //!     Ok(transaction.commit().await?)
 //! }
 //!
-//! # async fn work(client: &mut tokio_postgres::Client) -> Result<()> {
+//! # async fn work(client: &mut tokio_postgres::Client, other_client: &mut tokio_postgres::Client) -> Result<()> {
+//! const TYPES: &[&str] = &["OrderPlaced"];
+//! // Do this at the start, and every five seconds in a task of its own.
+//! received::request(other_client, TYPES).await?;
+//!
 //! let transaction = client.transaction().await?;
-//! let Some(event) = received::take(&transaction, 1).await?.pop() else { return Ok(()) };
+//! let Some(event) = received::take_types(&transaction, TYPES, 1).await?.pop() else { return Ok(()) };
 //! // A failed handler drops the transaction, which rolls it back.
 //! if let Err(error) = handle(transaction, &event).await {
 //!     received::fail(client, &event, &error.to_string()).await?;
@@ -25,14 +29,40 @@
 //! An idle worker can `LISTEN` on the table's unqualified name. It should still check every second, because retries
 //! send no notification.
 
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Row, Transaction};
+use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 
 use crate::statement::{self, RECEIVED};
-use crate::{Error, ReceivedEvent, Table};
+use crate::{Error, ReceivedEvent, RequestError, Table};
 
-/// Deletes and returns up to `max_events` events of the table `received_events`, at most one per topic and key. It does
-/// not wait for events. A rollback returns them to the table.
+/// Records that this worker handles these event types, and returns their events that were set aside to the table
+/// `received_events`. Events of types that no worker requests are set aside, so that they hold up no key.
+///
+/// Call it before the first [`take_types`], and then every five seconds on a connection that no handler occupies. An
+/// event without a type has its topic's name. The result has messages for the log, which each call repeats.
+///
+/// # Errors
+/// When the statement fails, or the setup has to run again.
+pub async fn request(client: &mut Client, types: &[&str]) -> Result<Vec<String>, RequestError> {
+    Received::new(Table::new(RECEIVED)?).request(client, types).await
+}
+
+/// Deletes and returns up to `max_events` events of these types from the table `received_events`, at most one per topic
+/// and key. It does not wait for events. A rollback returns them to the table. The types must be [requested](request()).
+///
+/// # Errors
+/// When the statement fails, which aborts the transaction.
+pub async fn take_types(
+    transaction: &Transaction<'_>,
+    types: &[&str],
+    max_events: u16,
+) -> Result<Vec<ReceivedEvent>, Error> {
+    Received::new(Table::new(RECEIVED)?).take_types(transaction, types, max_events).await
+}
+
+/// As [`take_types`], but for every type, and without a request. An event that the caller commits without handling it
+/// is lost, also if another program or a later version has a handler for it.
 ///
 /// # Errors
 /// When the statement fails, which aborts the transaction.
@@ -63,6 +93,36 @@ impl Received {
         Self { table }
     }
 
+    /// As [`request`](request()).
+    ///
+    /// # Errors
+    /// As [`request`](request()).
+    pub async fn request(&self, client: &mut Client, types: &[&str]) -> Result<Vec<String>, RequestError> {
+        let transaction =
+            client.build_transaction().isolation_level(IsolationLevel::ReadCommitted).start().await.map_err(explain)?;
+        let rows = transaction
+            .query_typed(&statement::request(&self.table), &[(&types, Type::TEXT_ARRAY)])
+            .await
+            .map_err(explain)?;
+        transaction.commit().await.map_err(explain)?;
+        rows.iter().map(|row| row.try_get(0).map_err(explain)).collect()
+    }
+
+    /// As [`take_types`](take_types()).
+    ///
+    /// # Errors
+    /// As [`take_types`](take_types()).
+    pub async fn take_types(
+        &self,
+        transaction: &Transaction<'_>,
+        types: &[&str],
+        max_events: u16,
+    ) -> Result<Vec<ReceivedEvent>, Error> {
+        let (take, max_events) = (statement::take_types(&self.table), i32::from(max_events));
+        let rows = transaction.query_typed(&take, &[(&types, Type::TEXT_ARRAY), (&max_events, Type::INT4)]).await;
+        rows?.iter().map(decode).collect()
+    }
+
     /// As [`take`](take()).
     ///
     /// # Errors
@@ -79,6 +139,14 @@ impl Received {
     pub async fn fail(&self, client: &Client, event: &ReceivedEvent, reason: &str) -> Result<bool, Error> {
         let (fail, reason) = (statement::fail(&self.table), statement::without_nul(reason));
         Ok(client.query_typed_one(&fail, &[(&event.seq, Type::INT8), (&reason, Type::TEXT)]).await?.try_get(0)?)
+    }
+}
+
+fn explain(error: tokio_postgres::Error) -> RequestError {
+    if error.code() == Some(&SqlState::UNDEFINED_FUNCTION) {
+        RequestError::FunctionsOutdated
+    } else {
+        Error::from(error).into()
     }
 }
 

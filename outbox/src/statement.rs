@@ -41,11 +41,25 @@ pub(crate) fn remember(table: &str) -> String {
 
 /// Takes as many events as parameter 1 allows, and decodes their keys and payloads.
 pub(crate) fn take(table: &Table) -> String {
+    decoded(&format!("{}($1)", table.function("take")))
+}
+
+/// As [`take`], but parameter 1 has the event types, and parameter 2 the number.
+pub(crate) fn take_types(table: &Table) -> String {
+    decoded(&format!("{}($1, $2)", table.function("take_types")))
+}
+
+/// Requests the event types in parameter 1, and returns messages for the log.
+pub(crate) fn request(table: &Table) -> String {
+    format!("SELECT {}($1)", table.function("request"))
+}
+
+fn decoded(call: &str) -> String {
     let [key, payload] = ["key", "payload"].map(|column| {
         format!("CASE encoding WHEN 'base64' THEN decode({column}, 'base64') ELSE convert_to({column}, 'UTF8') END")
     });
     let columns = "seq, id, type, headers, topic, attempts, tracingspancontext";
-    format!("SELECT {columns}, {key} AS key, {payload} AS payload FROM {}($1)", table.function("take"))
+    format!("SELECT {columns}, {key} AS key, {payload} AS payload FROM {call}")
 }
 
 /// Records a failure. The parameters are the event's `seq` and the reason.

@@ -13,9 +13,13 @@
 //! }
 //!
 //! # use sqlx::Connection as _;
-//! # async fn work(connection: &mut sqlx::PgConnection) -> Result<()> {
+//! # async fn work(connection: &mut sqlx::PgConnection, other_connection: &mut sqlx::PgConnection) -> Result<()> {
+//! const TYPES: &[&str] = &["OrderPlaced"];
+//! // Do this at the start, and every five seconds in a task of its own.
+//! received::request(other_connection, TYPES).await?;
+//!
 //! let mut transaction = connection.begin().await?;
-//! let Some(event) = received::take(&mut transaction, 1).await?.pop() else { return Ok(()) };
+//! let Some(event) = received::take_types(&mut transaction, TYPES, 1).await?.pop() else { return Ok(()) };
 //! // A failed handler drops the transaction, which rolls it back.
 //! if let Err(error) = handle(transaction, &event).await {
 //!     received::fail(connection, &event, &error.to_string()).await?;
@@ -28,13 +32,38 @@
 //! send no notification.
 
 use ::sqlx::postgres::PgRow;
-use ::sqlx::{AssertSqlSafe, PgConnection, Postgres, Row as _, Transaction};
+use ::sqlx::{AssertSqlSafe, Connection as _, PgConnection, Postgres, Row as _, Transaction};
 
 use crate::statement::{self, RECEIVED};
-use crate::{Error, ReceivedEvent, Table};
+use crate::{Error, ReceivedEvent, RequestError, Table};
 
-/// Deletes and returns up to `max_events` events of the table `received_events`, at most one per topic and key. It does
-/// not wait for events. A rollback returns them to the table.
+/// Records that this worker handles these event types, and returns their events that were set aside to the table
+/// `received_events`. Events of types that no worker requests are set aside, so that they hold up no key.
+///
+/// Call it before the first [`take_types`], and then every five seconds on a connection that no handler occupies. An
+/// event without a type has its topic's name. The result has messages for the log, which each call repeats.
+///
+/// # Errors
+/// When the statement fails, or the setup has to run again.
+pub async fn request(connection: &mut PgConnection, types: &[&str]) -> Result<Vec<String>, RequestError> {
+    Received::new(Table::new(RECEIVED)?).request(connection, types).await
+}
+
+/// Deletes and returns up to `max_events` events of these types from the table `received_events`, at most one per topic
+/// and key. It does not wait for events. A rollback returns them to the table. The types must be [requested](request()).
+///
+/// # Errors
+/// When the statement fails, which aborts the transaction.
+pub async fn take_types(
+    transaction: &mut Transaction<'_, Postgres>,
+    types: &[&str],
+    max_events: u16,
+) -> Result<Vec<ReceivedEvent>, Error> {
+    Received::new(Table::new(RECEIVED)?).take_types(transaction, types, max_events).await
+}
+
+/// As [`take_types`], but for every type, and without a request. An event that the caller commits without handling it
+/// is lost, also if another program or a later version has a handler for it.
 ///
 /// # Errors
 /// When the statement fails, which aborts the transaction.
@@ -65,6 +94,33 @@ impl Received {
         Self { table }
     }
 
+    /// As [`request`](request()).
+    ///
+    /// # Errors
+    /// As [`request`](request()).
+    pub async fn request(&self, connection: &mut PgConnection, types: &[&str]) -> Result<Vec<String>, RequestError> {
+        let mut transaction = connection.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await.map_err(explain)?;
+        let query = ::sqlx::query_scalar(AssertSqlSafe(statement::request(&self.table))).bind(types);
+        let messages = query.fetch_all(&mut *transaction).await.map_err(explain)?;
+        transaction.commit().await.map_err(explain)?;
+        Ok(messages)
+    }
+
+    /// As [`take_types`](take_types()).
+    ///
+    /// # Errors
+    /// As [`take_types`](take_types()).
+    pub async fn take_types(
+        &self,
+        transaction: &mut Transaction<'_, Postgres>,
+        types: &[&str],
+        max_events: u16,
+    ) -> Result<Vec<ReceivedEvent>, Error> {
+        let query =
+            ::sqlx::query(AssertSqlSafe(statement::take_types(&self.table))).bind(types).bind(i32::from(max_events));
+        query.fetch_all(&mut **transaction).await?.iter().map(decode).collect()
+    }
+
     /// As [`take`](take()).
     ///
     /// # Errors
@@ -91,6 +147,12 @@ impl Received {
         let query = ::sqlx::query_scalar(AssertSqlSafe(statement::fail(&self.table)));
         Ok(query.bind(event.seq).bind(statement::without_nul(reason)).fetch_one(connection).await?)
     }
+}
+
+fn explain(error: ::sqlx::Error) -> RequestError {
+    let is_undefined_function =
+        error.as_database_error().and_then(|error| error.code()).is_some_and(|code| code == "42883");
+    if is_undefined_function { RequestError::FunctionsOutdated } else { Error::from(error).into() }
 }
 
 fn decode(row: &PgRow) -> Result<ReceivedEvent, Error> {

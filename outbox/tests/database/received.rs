@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use pillion_outbox::received::{self, Received};
-use pillion_outbox::{Event, outbox};
+use pillion_outbox::{Event, RequestError, outbox};
 
 use crate::service::{CONTEXT, database, deliver, rows};
 
@@ -43,5 +43,24 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
     let transaction = client.transaction().await?;
     let again = table.take(&transaction, 1).await?.remove(0);
     assert_eq!((again.seq, again.attempts), (event.seq, 1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn events_of_other_types_are_kept_until_their_type_is_requested() -> Result<()> {
+    let (_server, mut client) = database().await?;
+    let refusal = received::request(&mut client, &["Deleted"]).await;
+    assert!(matches!(refusal, Err(RequestError::FunctionsOutdated)), "{refusal:?}");
+    deliver(&client, "public", "received_events").await?;
+
+    let mut taken = Vec::new();
+    for types in [&["Deleted"][..], &["Placed", "orders"]] {
+        assert_eq!(received::request(&mut client, types).await?, [""; 0]);
+        let transaction = client.transaction().await?;
+        let events = received::take_types(&transaction, types, 10).await?;
+        taken.push(Vec::from_iter(events.iter().map(|event| event.seq)));
+        transaction.commit().await?;
+    }
+    assert_eq!(taken, [vec![2], vec![1, 3]]);
     Ok(())
 }

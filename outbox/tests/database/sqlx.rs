@@ -154,3 +154,23 @@ async fn only_the_selected_events_are_moved_or_cancelled() -> Result<()> {
     assert_eq!(moved, [("order".into(), "42".into(), "Remind".into(), Some("[1]".into()), Some(CONTEXT.into()))]);
     Ok(())
 }
+
+#[tokio::test]
+async fn events_of_other_types_are_kept_until_their_type_is_requested() -> Result<()> {
+    let (server, client) = database().await?;
+    let mut connection = PgConnection::connect(&server.url()).await?;
+    let refusal = received::request(&mut connection, &["Deleted"]).await;
+    assert!(matches!(refusal, Err(pillion_outbox::RequestError::FunctionsOutdated)), "{refusal:?}");
+    deliver(&client, "public", "received_events").await?;
+
+    let mut taken = Vec::new();
+    for types in [&["Deleted"][..], &["Placed", "orders"]] {
+        assert_eq!(received::request(&mut connection, types).await?, [""; 0]);
+        let mut transaction = connection.begin().await?;
+        let events = received::take_types(&mut transaction, types, 10).await?;
+        taken.push(Vec::from_iter(events.iter().map(|event| event.seq)));
+        transaction.commit().await?;
+    }
+    assert_eq!(taken, [vec![2], vec![1, 3]]);
+    Ok(())
+}
