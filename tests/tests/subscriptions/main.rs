@@ -2,12 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod event_types;
 mod fairness;
 mod handlers;
 mod logs;
 mod memory;
 mod merging;
+mod model;
 mod records;
+mod redelivery;
 mod repeats;
 mod restores;
 mod scene;

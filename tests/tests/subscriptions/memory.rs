@@ -56,3 +56,36 @@ async fn a_pattern_selects_a_bounded_number_of_partitions() -> Result<()> {
     assert!(error.contains("topics.pattern selects 2001 partitions"), "{error}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redelivery_of_two_hundred_thousand_events_keeps_their_order_in_little_memory() -> Result<()> {
+    let scene = Scene::start().await?;
+    for first in (0..200_000).step_by(10_000) {
+        let event = |number: u32| record(&format!("{}{number:0300}#{number}:Placed", number % 10));
+        scene.send((first..first + 10_000).map(event).collect(), Compression::None).await?;
+    }
+    let _running = scene.subscribe(&["max.pending=1000000"])?;
+    scene.until("SELECT next_offset FROM received_events_offsets", "200000").await?;
+    scene.database.batch_execute("DELETE FROM received_events WHERE record_offset < 199000").await?;
+
+    let peak_bytes = async |flags: &str| {
+        // The command waits for this lock once it has read and counted the events.
+        let blocker = scene.postgres.connect().await?;
+        blocker.batch_execute("BEGIN; LOCK received_events_skipped IN EXCLUSIVE MODE").await?;
+        let mut command = scene.command(&format!("redeliver billing --yes {flags}")).spawn()?;
+        let blocked =
+            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'relation' AND query ~ 'pillion_chosen'";
+        scene.until(blocked, "1").await?;
+        let peak = Process::new(command.process_id().unwrap()).peak_resident_bytes()?;
+        blocker.batch_execute("COMMIT").await?;
+        anyhow::ensure!(command.ended().await?.success(), "{}", command.log());
+        Ok(peak)
+    };
+    let of_one_event = peak_bytes("--id 7").await?;
+    let added = peak_bytes("--all").await?.saturating_sub(of_one_event);
+
+    assert!(added < 16 << 20, "{added} bytes");
+    let misplaced = "SELECT count(*), count(*) FILTER (WHERE record_offset / 10 <> number)
+        FROM (SELECT record_offset, row_number() OVER (PARTITION BY key ORDER BY seq) - 1 AS number FROM received_events) e";
+    scene.until(misplaced, "200000 0").await
+}

@@ -76,12 +76,12 @@ async fn an_event_is_delivered_once_until_its_id_is_forgotten() -> Result<()> {
     scene.produce("a1#e1 a4#e2").await?;
     scene.until_received("a4").await?;
     scene.command("reset billing --topic orders --to 4 --forget-ids --execute").succeed().await?;
-    scene.until_received("a4 c a1 a4").await?;
+    scene.until_received("c a1 a4").await?;
     running.terminate().await?;
 
     let _running = scene.subscribe(&["deduplicate.retention.ms=1000", "deduplicate.header=none"])?;
     scene.produce("a4#e2 a4#e2").await?;
-    scene.until_received("a4 c a1 a4 a4 a4").await?;
+    scene.until_received("c a1 a4 a4 a4").await?;
     scene.until("SELECT 1 FROM received_events_ids UNION SELECT 1 FROM received_events_checkpoints", "").await
 }
 

@@ -68,7 +68,8 @@ async fn a_database_from_before_the_first_event_catches_up_but_a_reset_beyond_th
     assert!(scene.command("reset billing --all-topics --to start --execute").fail().await?.contains("--force"));
     scene.command("reset billing --all-topics --to start --execute --force").succeed().await?;
     scene.produce("d").await?;
-    scene.until_received("a b c a b d").await
+    // The forgotten events are delivered again in place of their waiting rows.
+    scene.until_received("c a b d").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,6 +34,54 @@ impl Scene {
         self.configured("cdc", settings).spawn()
     }
 
+    pub(crate) fn subscribe_with_console(&self, port: &HeldPort) -> Result<Program> {
+        let settings = [
+            format!("ui.listen={}", port.address()),
+            "ui.allow.event.actions=true".to_owned(),
+            "ui.stuck.time.ms=900000".to_owned(),
+        ];
+        self.configured("cdc", &[]).set(settings).spawn()
+    }
+
+    pub(crate) fn url_of(&self, role: &str) -> String {
+        format!("postgresql://{role}@{}", self.postgres.url().split_once('@').unwrap().1)
+    }
+
+    /// Requests the types in a comma-separated list, and returns the messages. The workers then count as running for an hour.
+    pub(crate) async fn request(&self, types: &str) -> Result<String> {
+        let request = format!(
+            "UPDATE received_events_workers SET requested_at = now() - interval '5 seconds';
+             SELECT received_events_request('{{{types}}}');
+             UPDATE received_events_workers SET requested_at = now() + interval '1 hour';
+             UPDATE received_events_types SET requested_at = now() + interval '1 hour' WHERE name = ANY ('{{{types}}}')"
+        );
+        words(&self.database, &request).await
+    }
+
+    /// Lets time pass in which workers have requested only these types.
+    pub(crate) async fn run_workers(&self, types: &str, time: &str) -> Result<()> {
+        let pass = format!(
+            "UPDATE received_events_workers SET running_since = running_since - interval '{time}';
+             UPDATE received_events_aside SET received_at = received_at - interval '{time}' WHERE name = '';
+             UPDATE received_events_types SET set_aside_since = set_aside_since - interval '{time}',
+                requested_at = CASE WHEN requested_at IS NOT NULL THEN least(requested_at, now()) - interval '{time}' END"
+        );
+        self.database.batch_execute(&pass).await?;
+        self.request(types).await.map(drop)
+    }
+
+    /// Handles the ready events of these types one by one, and returns their payloads.
+    pub(crate) async fn handle(&self, types: &str) -> Result<String> {
+        let take = format!("SELECT payload FROM received_events_take_types('{{{types}}}')");
+        let mut payloads = Vec::new();
+        loop {
+            match words(&self.database, &take).await? {
+                payload if payload.is_empty() => return Ok(payloads.join(" ")),
+                payload => payloads.push(payload),
+            }
+        }
+    }
+
     /// `pillion subscription`, without the configuration.
     pub(crate) fn command(&self, line: &str) -> Pillion {
         let command = Pillion::new("subscription").args(line.split(' ')).args(["--postgres", &self.postgres.url()]);
@@ -85,14 +133,22 @@ impl Scene {
     }
 }
 
-/// A record whose key is the first character of its payload. `a1#7` has the payload `a1` and the id `7`.
+/// A record whose key is the first character of its payload. `a1#7:Paid` has the payload `a1`, the id `7` and the
+/// type `Paid`.
 pub(crate) fn record(word: &str) -> ProducerRecord {
+    let (word, event_type) = word
+        .split_once(':')
+        .filter(|(_, name)| name.starts_with(char::is_uppercase))
+        .map_or((word, None), |(word, name)| (word, Some(name)));
     let (payload, id) = word.split_once('#').map_or((word, None), |(payload, id)| (payload, Some(id)));
     ProducerRecord {
         topic: "orders".into(),
         key: Some(payload[..1].to_owned().into()),
         value: Some(payload.to_owned().into()),
-        headers: id.map(|id| header("id", id.as_bytes())).into_iter().collect(),
+        headers: [("id", id), ("type", event_type)]
+            .iter()
+            .filter_map(|(name, text)| Some(header(name, (*text)?.as_bytes())))
+            .collect(),
         ..ProducerRecord::default()
     }
 }

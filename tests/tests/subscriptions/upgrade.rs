@@ -1,4 +1,4 @@
-//! The update of the functions, from the SQL that release 0.2.0 printed.
+//! The update of the functions, from the SQL that releases 0.2.0 and 0.4.0 printed.
 
 use anyhow::Result;
 
@@ -11,7 +11,7 @@ async fn old_functions_work_and_are_reported_and_updated_beside_a_worker() -> Re
     let empty = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE ROLE worker; CREATE ROLE relay LOGIN";
     scene.database.batch_execute(&format!("{empty}; {old}")).await?;
     // This role cannot replace the functions.
-    let url = format!("postgres.url=postgresql://relay@{}", scene.postgres.url().split_once('@').unwrap().1);
+    let url = format!("postgres.url={}", scene.url_of("relay"));
     let mut running = scene.subscribe(&[&url, "auto.init=true"])?;
     scene.produce("a1 a2 b1 b2 c1 d1").await?;
     scene.until_received("a1 a2 b1 b2 c1 d1").await?;
@@ -33,10 +33,43 @@ async fn old_functions_work_and_are_reported_and_updated_beside_a_worker() -> Re
     assert_eq!(words(&worker, &format!("ROLLBACK; {}", format!("{take};").repeat(5))).await?, "c1 d1 b1 b2");
     scene.until("SELECT payload, attempts, error FROM received_events ORDER BY seq", "a1 10 no stock a2 0 -").await?;
 
-    scene.database.batch_execute(&printed.replace("CONSTANT integer := 2", "CONSTANT integer := 99")).await?;
+    scene.database.batch_execute(&printed.replace("CONSTANT integer := 3", "CONSTANT integer := 99")).await?;
     assert!(scene.command("init billing --apply").fail().await?.contains("newer version"));
     let _running = scene.subscribe(&["auto.init=true"])?;
     scene.produce("e1").await?;
     scene.until_received("a1 a2 e1").await?;
     scene.until("SELECT count(*) FROM pg_proc WHERE prosrc ~ 'integer := 99'", "3").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_without_roles_gives_the_new_objects_to_the_old_owner_and_users() -> Result<()> {
+    let scene = Scene::start().await?;
+    let roles = "DROP SCHEMA public CASCADE; CREATE ROLE worker; CREATE ROLE relay LOGIN; CREATE ROLE billing;
+        CREATE SCHEMA public AUTHORIZATION billing; ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
+    let old = include_str!("release-0.4.0.sql");
+    scene.database.batch_execute(&format!("{roles}; SET ROLE billing; {old}; RESET ROLE")).await?;
+    let _running = scene.subscribe(&[&format!("postgres.url={}", scene.url_of("relay"))])?;
+    scene.produce("a1#1:Viewed a2#2:Placed").await?;
+    scene.until_received("a1 a2").await?;
+    for command in ["redeliver billing --all --yes", "ignore billing --type Viewed"] {
+        assert!(scene.command(command).fail().await?.contains("`pillion subscription init billing --apply`"));
+    }
+    scene.command("reset billing --all-topics --to start --forget-ids --execute").succeed().await?;
+    scene.until("SELECT seq FROM received_events ORDER BY seq", "3 4").await?;
+
+    scene.command("init billing --apply").succeed().await?;
+    let owners = "SELECT relowner::regrole FROM pg_class WHERE relname ~ '^received_events'
+        UNION SELECT proowner::regrole FROM pg_proc WHERE proname ~ '^received_events'";
+    assert_eq!(words(&scene.database, owners).await?, "billing");
+    // The update counts as a call of `take`, whose workers may have been running.
+    scene.database.batch_execute("SELECT setval('received_events_take_time', 0)").await?;
+    let worker = scene.postgres.connect().await?;
+    worker.batch_execute("SET ROLE worker; SELECT received_events_request('{Placed}')").await?;
+    assert_eq!(words(&worker, "SELECT payload FROM received_events_take_types('{Placed}')").await?, "a2");
+    scene.produce("a3#3:Viewed").await?;
+    scene.until("SELECT payload FROM received_events_aside ORDER BY seq", "a1 a3").await?;
+
+    // After a rollback to a released worker, pillion returns the events to it.
+    assert_eq!(words(&worker, "BEGIN; SELECT payload FROM received_events_take(); ROLLBACK").await?, "");
+    scene.until_received("a1 a3").await
 }

@@ -3,11 +3,16 @@
 //! They run in another schema, without OpenTelemetry and without the outbox's column default.
 //! tests/tracing/workers.py checks their spans.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use pillion_client::{Compression, ProducerRecord};
 use pillion_test_kit::{Program, succeed, tool};
 use pillion_test_postgres::PgBouncer;
 use rustix::process::Signal;
+use tempfile::TempDir;
 
 use crate::scene::{Scene, header, record};
 
@@ -43,6 +48,56 @@ async fn the_python_worker() -> Result<()> {
     let source = include_str!("../../../examples/sql-saga/events.py");
     let faulty = source.replace("# Your code goes here.", "if is_faulty(db.execute, event): return");
     check("worker.py", [PYTHON_FAULTS, &faulty].concat()).await
+}
+
+/// The worker and the SQL of release 0.4.0 are replaced one after the other, and the worker is rolled back, under load.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "downloads psycopg: make test-all"]
+async fn the_python_worker_of_the_last_release() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let old = build(&folder, "old.py", include_str!("release-0.4.0-events.py.txt")).await?;
+    let new = build(&folder, "new.py", include_str!("../../../examples/sql-saga/events.py")).await?;
+    let scene = Scene::start().await?;
+    let tables = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE ROLE worker; CREATE ROLE relay;
+        CREATE TABLE outbox (n serial, id uuid, aggregatetype text, aggregateid text, type text, payload jsonb, tracingspancontext text)";
+    scene.database.batch_execute(&format!("{tables}; {}", include_str!("release-0.4.0.sql"))).await?;
+    let _running = scene.subscribe(&[])?;
+    let pooler = PgBouncer::start(&scene.postgres).await?;
+
+    let sent = AtomicU32::new(0);
+    let is_done = AtomicBool::new(false);
+    let load = async {
+        while !is_done.load(Relaxed) {
+            let number = sent.fetch_add(1, Relaxed);
+            let words = (1..10).map(|key| format!("{key}{number:06}:OrderPlaced {key}:OrderViewed"));
+            scene.produce(&Vec::from_iter(words).join(" ")).await?;
+            tokio::time::sleep(Duration::from_millis(150)).await;
+        }
+        anyhow::Ok(())
+    };
+    let until_progress = || async {
+        let handled = format!("SELECT count(*) >= 9 * {} FROM outbox", sent.load(Relaxed) + 5);
+        scene.until(&handled, "t").await
+    };
+    let deployment = async {
+        let mut released = start("old", &old, &pooler)?;
+        until_progress().await?;
+        scene.command("init billing --apply").succeed().await?;
+        until_progress().await?;
+        let mut current = start("new", &new, &pooler)?;
+        until_progress().await?;
+        released.terminate().await?;
+        scene.until("SELECT count(*) > 0 FROM received_events_aside", "t").await?;
+        until_progress().await?;
+        current.terminate().await?;
+        is_done.store(true, Relaxed);
+        start("old", &old, &pooler)
+    };
+    let ((), _released) = tokio::try_join!(load, deployment)?;
+
+    let effects = "SELECT count(*), count(*) FILTER (WHERE payload::int % 1000000 <> number), (SELECT count(*) FROM received_events_aside)
+        FROM (SELECT payload, row_number() OVER (PARTITION BY aggregateid ORDER BY n) - 1 AS number FROM outbox) e";
+    scene.until(effects, &format!("{} 0 0", 9 * sent.load(Relaxed))).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -83,11 +138,52 @@ async fn the_java_worker() -> Result<()> {
     check("Worker.java", include_str!("../../../examples/workers/Worker.java").replace(PLACEHOLDER, faults)).await
 }
 
-async fn check(name: &str, source: String) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+/// The worker waits for the setup, keeps the events of other types, and requests its types also while a handler hangs.
+async fn check_event_types(name: &str, command: &str) -> Result<()> {
+    let scene = Scene::start().await?;
+    let roles = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE ROLE worker; CREATE ROLE relay";
+    scene.database.batch_execute(&format!("{roles}; {}; {TABLES}", include_str!("release-0.4.0.sql"))).await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("50:OrderRefunded 51:OrderPlaced 52 60:OrderPlaced").await?;
+    scene.until_received("50 51 52 60").await?;
+    let pooler = PgBouncer::start(&scene.postgres).await?;
+    let worker = start(name, command, &pooler)?;
+    let outcome = async {
+        worker.log_with("run `pillion setup --apply`").await?;
+        let ignored =
+            "INSERT INTO received_events_types (name, ignored_by, ignored) VALUES ('OrderPlaced', 'limit', 3);
+            SELECT setval('received_events_take_time', 0)";
+        scene.database.batch_execute(&format!("{}; {ignored}", scene.command("init billing").succeed().await?)).await?;
+        worker.log_with("pillion subscription redeliver billing --ignored --type OrderPlaced").await?;
+        scene.until("SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted", "6").await?;
+        let places = "SELECT payload FROM outbox; SELECT payload FROM received_events_aside ORDER BY seq";
+        scene.until(places, "51 50 52").await?;
+
+        scene.database.batch_execute("UPDATE received_events_types SET requested_at = NULL").await?;
+        scene.until("SELECT name FROM received_events_types WHERE requested_at IS NOT NULL", "OrderPlaced").await
+    };
+    outcome.await.with_context(|| worker.log())
+}
+
+/// Returns the worker's command.
+async fn build(folder: &TempDir, name: &str, source: &str) -> Result<String> {
     std::fs::write(folder.path().join(name), source.replacen(r#"= "pillion""#, r#"= "public""#, 1))?;
     let build = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/subscriptions/build_worker.sh");
-    let words = succeed(tool(build).arg(folder.path().join(name))).await?;
+    succeed(tool(build).arg(folder.path().join(name))).await
+}
+
+/// `command` has one word per line.
+fn start(name: &str, command: &str, pooler: &PgBouncer) -> Result<Program> {
+    let mut program = tool("env");
+    let jdbc = format!("jdbc:postgresql://127.0.0.1:{}/postgres?user=postgres", pooler.port());
+    program.args(command.lines()).env("DATABASE_URL", pooler.url()).env("JDBC_DATABASE_URL", jdbc);
+    Program::start_silent(name, program)
+}
+
+async fn check(name: &str, source: String) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let words = build(&folder, name, &source).await?;
+    check_event_types(name, &words).await?;
     let mut scene = Scene::start().await?;
     let headers = vec![
         header("traceparent", format!("00-{TRACE}-00f067aa0ba902b7-01").as_bytes()),
@@ -102,12 +198,7 @@ async fn check(name: &str, source: String) -> Result<()> {
     running.terminate().await?;
     scene.database.batch_execute(TABLES).await?;
     let pooler = PgBouncer::start(&scene.postgres).await?;
-    let start = || {
-        let mut command = tool("env");
-        let jdbc = format!("jdbc:postgresql://127.0.0.1:{}/postgres?user=postgres", pooler.port());
-        command.args(words.lines()).env("DATABASE_URL", pooler.url()).env("JDBC_DATABASE_URL", jdbc);
-        Program::start_silent(name, command)
-    };
+    let start = || start(name, &words, &pooler);
     let mut worker = start()?;
     let outcome = async {
         let awaited = "SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";

@@ -1,0 +1,184 @@
+//! `pillion subscription redeliver`, and the resets after which events are handled again.
+
+use anyhow::Result;
+use pillion_client::{Compression, ProducerRecord};
+use pillion_test_kit::Pillion;
+use serde_json::json;
+
+use crate::scene::{Scene, record, words};
+
+const ALL: &str = "Placed,Paid,Viewed";
+
+fn in_topic(topic: &str, words: &str) -> Vec<ProducerRecord> {
+    words.split(' ').map(|word| ProducerRecord { topic: topic.into(), ..record(word) }).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_chosen_events_are_handled_again() -> Result<()> {
+    let scene = Scene::start().await?;
+    let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
+    let mut records = in_topic("orders", "a1#1:Placed b1#2:Placed a2#3:Paid a1#1:Placed");
+    records.extend(in_topic("stock", "a3#4:Paid c1:Placed"));
+    for (index, record) in records.iter_mut().enumerate() {
+        record.timestamp_ms = Some(now_ms - 3_600_000 * (6 - index as i64));
+    }
+    scene.send(records, Compression::Gzip).await?;
+    let _running = scene.subscribe(&["topics=orders,stock"])?;
+    scene.until_received("a1 b1 a2 a3 c1").await?;
+    scene.handle(ALL).await?;
+    let state =
+        "SELECT topic, next_offset FROM received_events_offsets ORDER BY 1; SELECT count(*) FROM received_events_ids";
+    let before = words(&scene.database, state).await?;
+
+    for (flags, expected) in [
+        ("--id 2 --id 4", "b1 a3"),
+        ("--key a", "a1 a2 a3"),
+        ("--key a --type Paid", "a2 a3"),
+        ("--topic stock", "a3 c1"),
+        ("--since 330m --until 210m", "b1 a2"),
+        ("--all", "a1 b1 a2 a3 c1"),
+    ] {
+        let refusal = scene.command(&format!("redeliver billing {flags}")).fail().await?;
+        assert!(refusal.contains("add --yes"), "{refusal}");
+        scene.command(&format!("redeliver billing {flags} --dry-run")).succeed().await?;
+        assert_eq!(scene.handle(ALL).await?, "");
+        let printed = scene.command(&format!("redeliver billing {flags} --yes")).succeed().await?;
+        assert!(printed.contains(&format!("a second time: {} events", expected.split(' ').count())), "{printed}");
+        assert_eq!(scene.handle(ALL).await?, expected, "{flags}");
+    }
+    assert_eq!(words(&scene.database, state).await?, before);
+
+    for (flags, expected) in
+        [("--id 9", "no event"), ("--topic other", "not subscribed"), ("--since 1h --until 2h", "before --until")]
+    {
+        let error = scene.command(&format!("redeliver billing --yes {flags}")).fail().await?;
+        assert!(error.contains(expected), "{flags}: {error}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_applies_each_event_once_and_in_order() -> Result<()> {
+    for rebuild in ["redeliver billing --all --yes", "reset billing --all-topics --to start --forget-ids --execute"] {
+        let scene = Scene::start().await?;
+        let _running = scene.subscribe(&[])?;
+        scene.produce("a1#1:Placed a2#2:Viewed a3:Placed").await?;
+        scene.until_received("a1 a2 a3").await?;
+        scene.request("Placed").await?;
+        assert_eq!(scene.handle("Placed").await?, "a1 a3");
+        scene.produce("a4#4:Placed a5:Placed").await?;
+        scene.until_received("a4 a5").await?;
+        scene.database.batch_execute("SELECT received_events_fail(4, 'the model is wrong')").await?;
+
+        scene.command(rebuild).succeed().await?;
+        scene.produce("a6#6:Placed").await?;
+        scene.until("SELECT count(*) FROM received_events WHERE payload = 'a6'", "1").await?;
+        scene.run_workers(ALL, "5 seconds").await?;
+        assert_eq!(scene.handle(ALL).await?, "a1 a2 a3 a4 a5 a6", "{rebuild}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redelivered_event_waits_for_the_one_of_its_key_that_is_being_handled() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Placed a2#2:Placed a3#3:Placed").await?;
+    scene.until_received("a1 a2 a3").await?;
+    let worker = scene.postgres.connect().await?;
+    worker.batch_execute("SELECT received_events_take(); COMMIT; BEGIN; SELECT received_events_take()").await?;
+
+    let plan = scene.command("redeliver billing --key a --yes --json").json().await?;
+    let counts =
+        json!({ "name": "Placed", "events": 1, "handledBefore": 1, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
+    assert_eq!((&plan["types"], &plan["redelivered"]), (&json!([counts]), &json!(1)));
+    assert_eq!(scene.handle(ALL).await?, "");
+    worker.batch_execute("COMMIT").await?;
+    assert_eq!(scene.handle(ALL).await?, "a1 a3");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ignored_and_discarded_events_come_back_once_by_the_command_in_the_workers_log() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Viewed b1#1:Placed c1#2:Placed").await?;
+    scene.until_received("a1 b1 c1").await?;
+    scene.command("discard billing --seq 2").succeed().await?;
+    scene.request("Placed").await?;
+    scene.run_workers("Placed", "5 days").await?;
+    scene.produce("a2:Viewed").await?;
+    scene.until("SELECT sum(ignored) FROM received_events_types", "2").await?;
+    assert_eq!(scene.handle(ALL).await?, "c1");
+    let (_, early, _) = scene.command("redeliver billing --ignored --yes").output().await?;
+    assert!(early.contains("has a handler for their type: 2 events"), "{}", early);
+
+    let message = scene.request(ALL).await?;
+    scene.produce("a3#3:Viewed").await?;
+    scene.until_received("a3").await?;
+    assert_eq!(scene.handle(ALL).await?, "a3");
+    let command = message.split('`').nth(1).unwrap().strip_prefix("pillion subscription ").unwrap();
+    assert!(scene.command("status billing").succeed().await?.contains(command));
+    scene.command(command).arg("--yes").succeed().await?;
+    assert_eq!(scene.handle(ALL).await?, "a1 a2");
+    assert_eq!(scene.request(ALL).await?, "");
+
+    scene.command("redeliver billing --ignored --discarded --yes").succeed().await?;
+    assert_eq!(scene.handle(ALL).await?, "b1");
+    assert!(scene.command("redeliver billing --ignored --discarded --yes").fail().await?.contains("no event"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_events_are_reported_and_their_waiting_rows_are_kept() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Placed a2#2:Placed").await?;
+    scene.until_received("a1 a2").await?;
+    let commands = ["redeliver billing --all --yes", "reset billing --all-topics --to start --forget-ids --execute"];
+    assert!(!scene.command(commands[0]).succeed().await?.contains("expired"));
+    Pillion::new("topic records delete orders --before 1 -b").arg(scene.broker.address()).succeed().await?;
+
+    for command in commands {
+        let printed = scene.command(command).succeed().await?;
+        assert!(
+            printed.contains("The oldest events of orders have expired") && printed.contains("Events before 20"),
+            "{printed}"
+        );
+        scene.until_received("a1 a2").await?;
+    }
+    assert!(!scene.command("redeliver billing --id 2 --yes").succeed().await?.contains("expired"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reset_forgets_only_the_events_of_the_topics_that_it_names() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.send([in_topic("orders", "a1#1:Placed"), in_topic("stock", "b1#2:Paid")].concat(), Compression::None).await?;
+    let _running = scene.subscribe(&["topics=orders,stock"])?;
+    scene.until("SELECT count(*) FROM received_events", "2").await?;
+    scene.handle(ALL).await?;
+
+    scene.command("reset billing --topic orders --to start --forget-ids --execute").succeed().await?;
+    scene.until_received("a1").await?;
+    scene.send(in_topic("stock", "b1#2:Paid b2#3:Paid"), Compression::None).await?;
+    scene.until_received("a1 b2").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_without_temporary_tables_is_told_what_to_grant() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.database.batch_execute("CREATE ROLE relay LOGIN; REVOKE TEMPORARY ON DATABASE postgres FROM PUBLIC").await?;
+    scene.command("init billing --role relay --apply").succeed().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1:Placed").await?;
+    scene.until_received("a1").await?;
+    scene.handle(ALL).await?;
+
+    let url = format!("postgres.url={}", scene.url_of("relay"));
+    let redeliver = scene.configured("subscription redeliver billing --all --yes", &[&url]);
+    let error = redeliver.fail().await?;
+    scene.database.batch_execute(error.split_once("run: ").unwrap().1).await?;
+    redeliver.succeed().await?;
+    scene.until_received("a1").await
+}

@@ -1,0 +1,341 @@
+DO $pillion$ BEGIN
+    IF (SELECT coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)')::int, 1) FROM pg_proc WHERE oid = to_regproc('"public"."received_events_take"')) > 2 THEN
+        RAISE 'a newer version of pillion has installed these functions; use that version';
+    END IF;
+    -- The remaining tables must not vouch for one that was dropped.
+    IF to_regclass('"public"."received_events_offsets"') IS NULL AND to_regclass('"public"."received_events_owner"') IS NOT NULL THEN
+        UPDATE "public"."received_events_owner" SET topics = NULL, token = ~token;
+    END IF;
+    IF to_regclass('"public"."received_events_ids"') IS NULL AND to_regclass('"public"."received_events_checkpoints"') IS NOT NULL THEN
+        DELETE FROM "public"."received_events_checkpoints";
+    END IF;
+END $pillion$;
+
+-- The events that are waiting for a handler.
+CREATE TABLE IF NOT EXISTS "public"."received_events" (
+    seq                bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    id                 text,
+    type               text,
+    key                text,
+    payload            text,
+    encoding           text NOT NULL DEFAULT 'utf8',
+    headers            jsonb NOT NULL DEFAULT '[]',
+    tracingspancontext text,
+    topic              text NOT NULL,
+    partition          integer NOT NULL,
+    record_offset      bigint NOT NULL,
+    record_time        timestamptz,
+    received_at        timestamptz NOT NULL DEFAULT now(),
+    lane               bigint,
+    attempts           integer NOT NULL DEFAULT 0,
+    retry_at           timestamptz,
+    error              text
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
+
+-- Failures of events that another worker had already taken again. Nobody else takes such an event until that worker or
+-- pillion has recorded the failure, or the longest backoff has passed.
+CREATE TABLE IF NOT EXISTS "public"."received_events_failures" (
+    seq       bigint PRIMARY KEY,
+    error     text,
+    failed_at timestamptz NOT NULL DEFAULT now()
+);
+
+-- The subscription that owns these tables. Each of its writes replaces the token, which fences a second process.
+CREATE TABLE IF NOT EXISTS "public"."received_events_owner" (
+    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+    name     text NOT NULL,
+    topics   text,
+    token    bigint NOT NULL,
+    error    text,
+    seen_at  timestamptz
+);
+
+-- Each partition's position, with a hash of the last delivered record, which reveals a log that was rewritten.
+CREATE TABLE IF NOT EXISTS "public"."received_events_offsets" (
+    topic        text,
+    partition    integer,
+    topic_id     uuid NOT NULL,
+    leader_epoch integer NOT NULL,
+    next_offset  bigint NOT NULL,
+    last_offset  bigint NOT NULL,
+    last_hash    uuid,
+    diverged     boolean NOT NULL DEFAULT false,
+    PRIMARY KEY (topic, partition)
+) WITH (fillfactor = 50);
+
+-- Earlier positions, one per hour, from which a rewritten log is read again.
+CREATE TABLE IF NOT EXISTS "public"."received_events_checkpoints" (
+    topic       text,
+    partition   integer,
+    hour        timestamptz,
+    next_offset bigint NOT NULL,
+    last_offset bigint NOT NULL,
+    last_hash   uuid,
+    stored_at   timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (topic, partition, hour)
+);
+
+-- The hashes of the events that have been delivered.
+CREATE TABLE IF NOT EXISTS "public"."received_events_ids" (
+    hash      uuid PRIMARY KEY,
+    stored_at timestamptz NOT NULL DEFAULT now()
+);
+
+-- CREATE INDEX IF NOT EXISTS would wait for the running handlers, and block the others meanwhile.
+DO $pillion$ BEGIN
+    IF to_regclass('"public"."received_events_lane"') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS "received_events_lane" ON "public"."received_events" (lane, seq) WHERE lane IS NOT NULL;
+    END IF;
+    IF to_regclass('"public"."received_events_retry"') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS "received_events_retry" ON "public"."received_events" (retry_at) WHERE retry_at IS NOT NULL;
+    END IF;
+    IF to_regclass('"public"."received_events_checkpoints_age"') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS "received_events_checkpoints_age" ON "public"."received_events_checkpoints" (stored_at);
+    END IF;
+    IF to_regclass('"public"."received_events_ids_age"') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS "received_events_ids_age" ON "public"."received_events_ids" (stored_at);
+    END IF;
+END $pillion$;
+
+COMMENT ON TABLE "public"."received_events" IS 'pillion: subscription, format 1';
+COMMENT ON TABLE "public"."received_events_failures" IS 'pillion: subscription, format 1';
+COMMENT ON TABLE "public"."received_events_owner" IS 'pillion: subscription, format 1';
+COMMENT ON TABLE "public"."received_events_offsets" IS 'pillion: subscription, format 1';
+COMMENT ON TABLE "public"."received_events_checkpoints" IS 'pillion: subscription, format 1';
+COMMENT ON TABLE "public"."received_events_ids" IS 'pillion: subscription, format 1';
+
+-- Deletes and returns events that are first in their key's order. A rollback returns them to the queue, and leaves only
+-- one trace: the transaction's id in xmax. Another worker's event looks the same, but is locked.
+-- A queue's statistics are always stale, so the settings keep the plan on the indexes.
+CREATE OR REPLACE FUNCTION "public"."received_events_take"(max_events integer DEFAULT 1) RETURNS SETOF "public"."received_events"
+LANGUAGE plpgsql STRICT
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
+SET plan_cache_mode = force_generic_plan
+AS $pillion$
+DECLARE
+    revision CONSTANT integer := 2;
+    -- The scan reads each row once, in chunks that double, and skips the keys that it has seen.
+    chunk bigint := least(max_events, 200) + 30;
+    first_seq bigint;
+    first_time timestamptz;
+    next_seq bigint;
+    seen bigint[];
+    is_last boolean := true;
+    -- The keys' first events. Those in one group may share a batch: 0 if new, 1 after one failure, null if taken before.
+    seqs bigint[];
+    groups bigint[];
+    ready_times timestamptz[];
+    ages integer[];
+    head record;
+    batch bigint[];
+    wanted integer;
+    locked record;
+    contexts text[];
+    taken bigint[] := ARRAY[]::bigint[];
+BEGIN
+    -- Usually, the first few events are new or being handled, and need no sorting.
+    FOR head IN
+        SELECT e.ctid, e.seq, e.lane, e.retry_at, e.received_at, e.xmax, e.tracingspancontext FROM "public"."received_events" e ORDER BY e.seq LIMIT chunk
+    LOOP
+        first_seq := coalesce(first_seq, head.seq);
+        first_time := coalesce(first_time, head.received_at);
+        is_last := false;
+        EXIT WHEN max_events < 1 OR head.retry_at IS NOT NULL OR head.received_at > first_time + interval '1 minute';
+        IF head.xmax = '0' AND (head.lane = ANY (seen)) IS NOT TRUE THEN
+            RETURN QUERY DELETE FROM "public"."received_events" e WHERE e.ctid = (
+                SELECT l.ctid FROM "public"."received_events" l WHERE l.ctid = head.ctid AND l.retry_at IS NULL FOR UPDATE SKIP LOCKED) RETURNING e.*;
+            IF FOUND THEN
+                taken := taken || head.seq;
+                contexts := contexts || head.tracingspancontext;
+                EXIT WHEN cardinality(taken) = max_events;
+            END IF;
+        END IF;
+        seen := seen || head.lane;
+        next_seq := head.seq + 1;
+        is_last := cardinality(seen) < chunk AND cardinality(taken) > 0;
+    END LOOP;
+    seen := array_remove(seen, NULL);
+    IF cardinality(taken) = 0 THEN
+        seen := NULL;
+        next_seq := first_seq;
+    END IF;
+    <<scan>> WHILE NOT is_last AND cardinality(taken) <> max_events LOOP
+        SELECT coalesce(sum(h.events), 0) < chunk, max(h.last_seq) + 1, seen || array_remove(array_agg(h.lane), NULL),
+            seqs || array_agg(h.seq) FILTER (WHERE h.is_due),
+            groups || array_agg(CASE WHEN h.taken_age IS NOT NULL THEN NULL WHEN h.retry_at IS NULL THEN 0
+                WHEN h.attempts <= 1 THEN 1 ELSE -h.seq END) FILTER (WHERE h.is_due),
+            ready_times || array_agg(coalesce(h.retry_at, h.received_at)) FILTER (WHERE h.is_due),
+            ages || array_agg(coalesce(h.taken_age, h.written_age)) FILTER (WHERE h.is_due)
+        INTO is_last, next_seq, seen, seqs, groups, ready_times, ages
+        FROM (
+            SELECT min(c.lane) AS lane, min(c.seq) AS seq, max(c.seq) AS last_seq, count(*) AS events,
+                min(c.received_at) AS received_at, max(c.retry_at) AS retry_at, max(c.attempts) AS attempts,
+                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AS is_due, min(age(c.xmin)) AS written_age,
+                min(age(c.xmax)) FILTER (WHERE c.xmax <> '0' AND c.xmax <> c.xmin) AS taken_age
+            FROM (
+                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax FROM "public"."received_events" e
+                WHERE e.seq >= next_seq AND (e.lane IS NULL OR e.lane NOT IN (SELECT unnest(seen))) ORDER BY e.seq LIMIT chunk
+            ) c GROUP BY c.lane, CASE WHEN c.lane IS NULL THEN c.seq END
+        ) h;
+        chunk := chunk * 2;
+        -- The search for a new event is skipped if there is none, and while this session's retries succeed, as after an outage.
+        CONTINUE WHEN seqs IS NULL;
+        IF NOT is_last AND array_position(groups, 0) IS NULL THEN
+            CONTINUE WHEN cardinality(seqs) < 30
+                OR (nullif(current_setting('pillion.retried_at', true), '')::numeric > extract(epoch FROM clock_timestamp()) - 1) IS NOT TRUE
+                AND EXISTS (SELECT FROM "public"."received_events" e WHERE e.seq >= next_seq AND e.retry_at IS NULL);
+        END IF;
+        -- Events run in the order in which they became ready. A rolled-back one loses a minute, and also yields to all that
+        -- were waiting when it was taken. Its batch is halved, which separates a bad event from the others.
+        FOR head IN
+            SELECT h.id, array_agg(h.seq ORDER BY h.ready_at, h.seq) AS seqs, CASE WHEN h.id IS NOT NULL THEN min(h.ready_at)
+                WHEN max(h.age) > max(max(h.age)) FILTER (WHERE h.id IS NOT NULL) OVER ()
+                THEN min(h.ready_at) + interval '1 minute' END AS turn
+            FROM (SELECT unnest(seqs), unnest(groups), unnest(ready_times), unnest(ages)) h (seq, id, ready_at, age)
+            WHERE h.id = 0 OR cardinality(taken) = 0
+            GROUP BY h.id, CASE WHEN h.id IS NULL THEN h.age END ORDER BY turn, max(h.age) DESC
+        LOOP
+            batch := CASE WHEN head.id IS NULL THEN head.seqs[1:least((cardinality(head.seqs) + 1) / 2, max_events)] ELSE head.seqs END;
+            wanted := max_events - cardinality(taken);
+            FOR locked IN
+                SELECT l.* FROM unnest(batch) b (seq), LATERAL (
+                    SELECT e.seq, e.tracingspancontext FROM "public"."received_events" e
+                    WHERE e.seq = b.seq AND (e.retry_at IS NULL OR e.retry_at <= statement_timestamp()) AND e.seq <> ALL (ARRAY(
+                        SELECT d.seq FROM "public"."received_events_failures" d WHERE d.seq > 0 AND d.failed_at > now() - interval '5 minutes'))
+                    FOR UPDATE OF e SKIP LOCKED
+                ) l LIMIT wanted
+            LOOP
+                RETURN QUERY DELETE FROM "public"."received_events" e WHERE e.seq = locked.seq RETURNING e.*;
+                taken := taken || locked.seq;
+                contexts := contexts || locked.tracingspancontext;
+            END LOOP;
+            IF cardinality(taken) > 0 AND head.id IS DISTINCT FROM 0 THEN
+                PERFORM set_config('pillion.retried_at', extract(epoch FROM clock_timestamp())::text, false);
+                EXIT scan;
+            ELSIF cardinality(taken) > 0 THEN
+                SELECT NULL, NULL, NULL, NULL INTO seqs, groups, ready_times, ages;
+            END IF;
+            EXIT WHEN cardinality(taken) > 0 OR head.id = 0 AND NOT is_last;
+        END LOOP;
+    END LOOP;
+    IF cardinality(taken) > 0 THEN
+        -- The outbox's column default reads this. After events with different contexts, the cause of a write is unknown.
+        IF current_setting('pillion.has_taken', true) = 'on' THEN
+            contexts := contexts || current_setting('pillion.taken_context', true);
+        END IF;
+        PERFORM set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true);
+        -- The second setting outlasts the transaction only if that commits.
+        PERFORM set_config('pillion.has_taken', 'on', true), set_config('pillion.taken', '"public"."received_events" ' || taken::text, false);
+        IF current_query() ~* '_take"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
+            OR cardinality(taken) > 1 AND current_query() ~* '_take"?\s*\([^()]*\)\s*limit\M'
+        THEN
+            RAISE WARNING 'the events that this query filters out are deleted too' USING HINT = 'Handle every event that you take.';
+        END IF;
+    ELSIF row_security_active('"public"."received_events"') THEN
+        IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = to_regclass('"public"."received_events"')) THEN
+            RAISE WARNING 'row-level security hides all events from role %', current_user;
+        END IF;
+    END IF;
+END
+$pillion$;
+
+-- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
+CREATE OR REPLACE FUNCTION "public"."received_events_fail"(event_seq bigint, reason text) RETURNS boolean
+LANGUAGE plpgsql AS $pillion$
+DECLARE
+    revision CONSTANT integer := 2;
+    last_take text[] := string_to_array(current_setting('pillion.taken', true), ' ');
+    is_recorded boolean;
+BEGIN
+    UPDATE "public"."received_events" e
+    SET attempts = e.attempts + 1, error = left(reason, 2000),
+        retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(e.attempts, 9), 300))
+    WHERE e.seq = (SELECT l.seq FROM "public"."received_events" l WHERE l.seq = event_seq FOR UPDATE SKIP LOCKED);
+    is_recorded := FOUND;
+    IF NOT is_recorded AND EXISTS (SELECT FROM "public"."received_events" e WHERE e.seq = event_seq) THEN
+        INSERT INTO "public"."received_events_failures" (seq, error) VALUES (event_seq, left(reason, 2000)) ON CONFLICT DO NOTHING;
+        RETURN true;
+    END IF;
+    IF NOT is_recorded AND current_setting('pillion.has_taken', true) = 'on' THEN
+        RAISE 'this transaction has taken an event, and committing it would lose the event'
+            USING HINT = 'Roll back first, and then record the failure.';
+    ELSIF NOT is_recorded AND last_take[1] = '"public"."received_events"' AND event_seq = ANY (last_take[2]::bigint[]) THEN
+        RAISE WARNING 'event % will not be retried, because this connection has committed its take', event_seq
+            USING HINT = 'Turn autocommit off, and take and handle an event in one transaction.';
+    END IF;
+    DELETE FROM "public"."received_events_failures" d WHERE d.seq = event_seq;
+    RETURN is_recorded;
+END
+$pillion$;
+
+-- For pillion only: stores a batch with its positions. Returns the indexes of the events that were delivered before,
+-- or null if the token has changed.
+CREATE OR REPLACE FUNCTION "public"."received_events_deliver"(
+    old_token bigint, new_token bigint, positions jsonb, hashes uuid[], ids text[], types text[], keys text[],
+    payloads text[], encodings text[], header_lists text[], contexts text[], topic_names text[], partitions integer[],
+    offsets bigint[], times timestamptz[], lanes bigint[]
+) RETURNS bigint[]
+LANGUAGE plpgsql SET lock_timeout = '10s' SET enable_seqscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $pillion$
+DECLARE
+    revision CONSTANT integer := 2;
+    moved "public"."received_events_offsets";
+    duplicates bigint[];
+    issued bigint;
+BEGIN
+    -- A crash loses the events together with their offsets, and a handler's commit flushes both.
+    PERFORM set_config('synchronous_commit', 'off', true);
+    UPDATE "public"."received_events_owner" SET token = new_token WHERE token = old_token;
+    IF NOT FOUND THEN
+        RETURN NULL;
+    END IF;
+    FOR moved IN SELECT * FROM jsonb_populate_recordset(NULL::"public"."received_events_offsets", positions) LOOP
+        INSERT INTO "public"."received_events_checkpoints" (topic, partition, hour, next_offset, last_offset, last_hash)
+        SELECT topic, partition, CASE WHEN last_hash IS NULL THEN '-infinity' ELSE date_trunc('hour', now()) END,
+            next_offset, last_offset, last_hash
+        FROM "public"."received_events_offsets" WHERE topic = moved.topic AND partition = moved.partition AND last_offset < moved.last_offset
+        ON CONFLICT DO NOTHING;
+        UPDATE "public"."received_events_offsets"
+        SET next_offset = moved.next_offset, last_offset = moved.last_offset, last_hash = moved.last_hash
+        WHERE topic = moved.topic AND partition = moved.partition;
+    END LOOP;
+    -- Duplicates are rare, and ON CONFLICT searches the index twice.
+    BEGIN
+        INSERT INTO "public"."received_events_ids" (hash) SELECT unnest(hashes);
+        duplicates := ARRAY[]::bigint[];
+    EXCEPTION WHEN unique_violation THEN
+        WITH remembered AS (
+            INSERT INTO "public"."received_events_ids" (hash) SELECT unnest(hashes)
+            ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
+        )
+        SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
+    END;
+    IF cardinality(duplicates) < cardinality(hashes) THEN
+        -- Logical replication copies the rows without the sequence, and new events must follow the waiting ones.
+        issued := coalesce(pg_sequence_last_value('"public"."received_events_seq_seq"'), 0);
+        PERFORM setval('"public"."received_events_seq_seq"', max(seq)) FROM "public"."received_events" WHERE seq > issued;
+        INSERT INTO "public"."received_events" (id, type, key, payload, encoding, headers, tracingspancontext, topic, partition,
+            record_offset, record_time, lane)
+        SELECT id, type, key, payload, encoding, headers::jsonb, context, topic, partition, record_offset, record_time, lane
+        -- In FROM, unnest would first copy each array into a tuple store.
+        FROM (
+            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists),
+                unnest(contexts), unnest(topic_names), unnest(partitions), unnest(offsets), unnest(times), unnest(lanes),
+                generate_series(1, cardinality(hashes))
+        ) AS e (id, type, key, payload, encoding, headers, context, topic, partition, record_offset, record_time, lane, n)
+        WHERE n <> ALL (duplicates);
+        PERFORM pg_notify('received_events', '');
+    END IF;
+    RETURN duplicates;
+END
+$pillion$;
+
+GRANT USAGE ON SCHEMA "public" TO "relay";
+GRANT SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON "public"."received_events", "public"."received_events_failures", "public"."received_events_owner", "public"."received_events_offsets", "public"."received_events_checkpoints", "public"."received_events_ids" TO "relay";
+GRANT EXECUTE ON FUNCTION "public"."received_events_fail", "public"."received_events_deliver" TO "relay";
+GRANT USAGE, UPDATE ON SEQUENCE "public"."received_events_seq_seq" TO "relay";
+
+GRANT USAGE ON SCHEMA "public" TO "worker";
+GRANT SELECT, UPDATE, DELETE ON "public"."received_events", "public"."received_events_failures" TO "worker";
+GRANT EXECUTE ON FUNCTION "public"."received_events_take", "public"."received_events_fail" TO "worker";
+GRANT INSERT ON "public"."received_events_failures" TO "worker";
