@@ -1,6 +1,6 @@
 //! The services' clients. They use only simple queries, which work through PgBouncer.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -17,7 +17,10 @@ pub(crate) const KEYS: u32 = 8;
 pub(crate) enum Role {
     Depositor,
     Scheduler,
+    /// A worker that takes every type.
     Worker,
+    /// A worker that requests deposits, timers, and `Type{n}` for each bit `n` of this number.
+    TypedWorker(u32),
 }
 
 /// Clients that reconnect after an outage. Any other error fails the test.
@@ -65,13 +68,23 @@ async fn run(url: String, role: Role, rest_ms: u64, mut random: StdRng) -> Resul
 async fn session(url: &str, role: Role, rest_ms: u64, random: &mut StdRng) -> Result<(), Error> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     let work = async {
+        let mut next_request = Instant::now();
         loop {
             match role {
                 Role::Depositor => deposit(&client, random).await?,
                 Role::Scheduler => race_a_timer(&client, random).await?,
-                Role::Worker => handle_events(&client, rest_ms, random).await?,
+                Role::Worker => handle_events(&client, None, rest_ms, random).await?,
+                Role::TypedWorker(bits) => {
+                    let added = (0..u32::BITS).filter(|bit| bits & 1 << bit != 0).map(|bit| format!(",Type{bit}"));
+                    let types = format!("'{{Deposit,Timer{}}}'", String::from_iter(added));
+                    if Instant::now() >= next_request {
+                        client.batch_execute(&format!("SELECT received_events_request({types})")).await?;
+                        next_request = Instant::now() + Duration::from_secs(1);
+                    }
+                    handle_events(&client, Some(&types), rest_ms, random).await?;
+                }
             }
-            if rest_ms > 0 && !matches!(role, Role::Worker) {
+            if rest_ms > 0 && !matches!(role, Role::Worker | Role::TypedWorker(_)) {
                 pause(rest_ms).await;
             }
         }
@@ -109,9 +122,10 @@ async fn transact(client: &Client, calls: &str, random: &mut StdRng) -> Result<(
     client.batch_execute(if random.random_ratio(1, 8) { "ROLLBACK" } else { "COMMIT" }).await
 }
 
-async fn handle_events(client: &Client, rest_ms: u64, random: &mut StdRng) -> Result<(), Error> {
-    let limit = ["", "3", "20"][random.random_range(0..3)];
-    let take = format!("BEGIN; SELECT seq, attempts, quote_literal(e) FROM received_events_take({limit}) e");
+async fn handle_events(client: &Client, types: Option<&str>, rest_ms: u64, random: &mut StdRng) -> Result<(), Error> {
+    let limit = [1, 3, 20][random.random_range(0..3)];
+    let call = types.map_or(format!("take({limit})"), |types| format!("take_types({types}, {limit})"));
+    let take = format!("BEGIN; SELECT seq, attempts, quote_literal(e) FROM received_events_{call} e");
     let (mut statements, mut untried) = (Vec::new(), None);
     for message in client.simple_query(&take).await? {
         let SimpleQueryMessage::Row(row) = message else { continue };

@@ -40,9 +40,11 @@ pub(super) async fn histories(year: &mut Year) -> Result<usize> {
     year.stop_senders().await?;
     let ([one, other], mut effects) = (&year.services, 0);
     for (sender, receiver) in [(one, other), (other, one)] {
-        until_none(&receiver.database, "received_events").await?;
+        until_none(&receiver.database, "(SELECT FROM received_events UNION ALL SELECT FROM received_events_aside) e")
+            .await?;
         let mut history = History::read(&sender.database, &receiver.database, "released").await?;
         ensure!(history.sent.iter().any(|sent| sent.due.is_some() && !sent.is_cancelled), "no timer was due");
+        super::releases::check_order(&history)?;
         history.balances[1].remove(LOST_KEY);
         let records = sender.published()?;
         for (place, events) in [("effects", history.effects.clone()), ("records", records)] {

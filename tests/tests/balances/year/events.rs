@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::attended::{lose_volume_without_backups, restore_point_in_time};
 use super::outbox::{migrate, replay_late};
+use super::releases::remove_handler;
 use super::staging::deploy_staging;
 use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
@@ -56,6 +57,7 @@ events! {
     KillRecovery => kill_recovery,
     Staging => deploy_staging,
     LongStop => long_stop,
+    RemoveHandler => remove_handler,
     PointInTime => restore_point_in_time,
     LoseVolumeWithoutBackups => lose_volume_without_backups,
 }
@@ -76,7 +78,10 @@ impl Event {
 
     /// Whether it interrupts the flow of events for a time that must not count against the retentions.
     pub(super) fn is_outage(self) -> bool {
-        !matches!(self, Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox | Self::LongStop)
+        !matches!(
+            self,
+            Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox | Self::LongStop | Self::RemoveHandler
+        )
     }
 }
 

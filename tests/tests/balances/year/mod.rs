@@ -8,6 +8,7 @@ mod attended;
 mod checks;
 mod events;
 mod outbox;
+mod releases;
 mod retention;
 mod service;
 mod staging;
@@ -47,6 +48,9 @@ struct Year {
     /// The number of recoveries that had begun when events last flowed.
     recoveries: usize,
     suspension: Suspension,
+    /// The numbers of the [`releases`] so far, and of the times that they have sent events.
+    release: u32,
+    release_events: i64,
     seed: u64,
     random: StdRng,
     listener: HeldPort,
@@ -112,7 +116,18 @@ impl Year {
         }
         let run = configured(&folder, Pillion::server("run")).listen(address).data("data");
         let pillion = Node::start(run)?;
-        Ok(Self { services, pillion, recoveries: 0, suspension: Suspension::default(), seed, random, listener, folder })
+        Ok(Self {
+            services,
+            pillion,
+            recoveries: 0,
+            suspension: Suspension::default(),
+            release: 0,
+            release_events: 0,
+            seed,
+            random,
+            listener,
+            folder,
+        })
     }
 
     async fn play(&mut self) -> Result<()> {
@@ -123,6 +138,7 @@ impl Year {
             if self.random.random() {
                 self.services.reverse();
             }
+            releases::deploy_next(self).await?;
             pause(self.random.random_range(0..3000)).await;
             let step = format!("{event:?} in {}", self.services[0].name);
             println!("seed {}, {:.1?}: {step}", self.seed, started.elapsed());
@@ -134,6 +150,7 @@ impl Year {
                 if event.is_outage() { retention::end_outage(self).await } else { self.until_caught_up().await };
             caught_up.with_context(|| format!("after {step}"))?;
         }
+        releases::deploy_all_handlers(self).await?;
         let effects = checks::histories(self).await?;
         println!("seed {}, {:.1?}: {effects} effects are correct", self.seed, started.elapsed());
         checks::problems(self).await

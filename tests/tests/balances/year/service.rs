@@ -77,9 +77,14 @@ impl Service {
         for script in [include_str!("../sender.sql"), include_str!("../receiver.sql"), include_str!("service.sql")] {
             self.execute(script).await?;
         }
-        self.workers = Clients::paced(&url(&self.for_clients), &[Role::Worker; 2], 400, random);
         self.start_senders(random);
-        Ok(())
+        self.deploy([0; 2], random).await
+    }
+
+    /// Starts a worker for each set of types, and then kills the previous workers.
+    pub(super) async fn deploy(&mut self, types: [u32; 2], random: &mut StdRng) -> Result<()> {
+        let workers = Clients::paced(&url(&self.for_clients), &types.map(Role::TypedWorker), 400, random);
+        std::mem::replace(&mut self.workers, workers).kill().await
     }
 
     pub(super) fn start_senders(&mut self, random: &mut StdRng) {
