@@ -315,7 +315,7 @@ test-kubernetes: ## Run the manifests and the chart through rollouts and full an
 	python3 tests/kubernetes/run.py $(ONLY)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
+.PHONY: build-bench bench bench-fan-out bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -362,6 +362,10 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
+
+bench-fan-out: ## Measure what an event costs PostgreSQL with ten services and with two, if one handles it; ROUNDS=3, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@BENCHMARK=fan_out.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-view: ## Compare transaction.visibility=committed with the same build without it; needs kcat; ROUNDS=5, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
