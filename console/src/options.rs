@@ -65,7 +65,7 @@ pub(crate) static SETTINGS: Table<ConsoleOptions> = Table::new(|| vec![
     Row::new(STUCK_TIME, number::<u64>(0..=31_536_000_000).duration(1), "0", field!(stuck_time),
         "the time after which a waiting event is a critical problem: in a subscription's table, in a failing handler, as an open dead letter, or for a consumer group whose long-running members have gone; 0 turns this off"),
     Row::new(ALLOW_EVENT_ACTIONS, exact_boolean().verbatim(), "false", field!(allows_event_actions),
-        "whether the web console may retry and discard events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves"),
+        "whether the web console may retry, discard and redeliver events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves"),
 ]);
 
 fn path(expected: &str) -> Parser<Option<PathBuf>> {

@@ -56,6 +56,34 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
         assert sql("select count(*) from received_events") == "2"
 
 
+async def check_event_types_are_listed_and_an_event_is_redelivered(browser, program, pictures):
+    async with Pillion(program, "dev", *WRITES) as pillion:
+        sql = await database(pillion)
+        sql(f"""insert into outbox (id, aggregatetype, aggregateid, type)
+                select gen_random_uuid(), 'order', '42', unnest(array['OrderPlaced', '{HOSTILE}'])""")
+        await until("the delivery", lambda: sql("select count(*) from received_events") == "2")
+        sql("select received_events_request('{OrderPlaced}')")
+        for page in pages(browser, pillion.url, pictures):
+            assert sql("select type from received_events_take_types('{OrderPlaced}')") == "OrderPlaced"
+            await page.open("")
+            await page.shows(HOSTILE, ".flow .types")
+            await page.shows("1 in dev", ".flow .types")
+            await page.fits("overview-event-types")
+            await page.open("subscription/dev")
+            await page.shows("no handler", "[aria-label='Event types']")
+            await page.fits("subscription-event-types")
+            await page.open("timeline/42")
+            await page.shows("no handler, set aside", ".story")
+            await page.shows("handled", ".story .tag.good")
+            await page.fits("timeline-outcomes")
+            await page.click("Redeliver", ".story button")
+            await page.shows("Only dev gets this event again", "dialog")
+            await page.fits("redeliver-event")
+            await sound(browser, pillion.url)
+            await page.click("Redeliver event")
+            await page.shows("pending", ".story")
+
+
 async def check_a_connector_shows_its_scheduled_events(browser, program, pictures):
     async with Pillion(program, "dev") as pillion:
         sql = await database(pillion)

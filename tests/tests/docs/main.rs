@@ -63,7 +63,7 @@ macro_rules! page_tests {
 page_tests! {
     readme backups clients commands comparison configuration connector debezium deployment failover flags getting_started
     hosting installation kafka limits metrics monitoring operations outbox performance postgres project queues
-    replica_sets saga spring scheduled_events security storage subscriptions tables tested testing timeline tracing
+    redelivery replica_sets saga spring scheduled_events security storage subscriptions tables tested testing timeline tracing
     troubleshooting own_outbox services without_a_project
 }
 
