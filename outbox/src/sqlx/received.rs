@@ -32,7 +32,7 @@
 //! send no notification.
 
 use ::sqlx::postgres::PgRow;
-use ::sqlx::{AssertSqlSafe, Connection as _, PgConnection, Postgres, Row as _, Transaction};
+use ::sqlx::{AssertSqlSafe, PgConnection, Postgres, Row as _, Transaction};
 
 use crate::statement::{self, RECEIVED};
 use crate::{Error, ReceivedEvent, RequestError, Table};
@@ -99,7 +99,9 @@ impl Received {
     /// # Errors
     /// As [`request`](request()).
     pub async fn request(&self, connection: &mut PgConnection, types: &[&str]) -> Result<Vec<String>, RequestError> {
-        let mut transaction = connection.begin_with("BEGIN ISOLATION LEVEL READ COMMITTED").await.map_err(explain)?;
+        let mut transaction = ::sqlx::Connection::begin_with(connection, "BEGIN ISOLATION LEVEL READ COMMITTED")
+            .await
+            .map_err(explain)?;
         let query = ::sqlx::query_scalar(AssertSqlSafe(statement::request(&self.table))).bind(types);
         let messages = query.fetch_all(&mut *transaction).await.map_err(explain)?;
         transaction.commit().await.map_err(explain)?;
