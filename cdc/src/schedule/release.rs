@@ -68,6 +68,24 @@ pub(super) async fn run(
     })
 }
 
+/// The result that a release would have if no event is due, or `None` if one is. It costs a fraction of a release, because
+/// it checks no catalog.
+pub(super) async fn probe(client: &Client, plan: &Plan) -> Result<Option<Released>, ControlError> {
+    let statements = format!(
+        "{TIMERS} SELECT age(pg_snapshot_xmin(pg_current_snapshot())::xid) = 0,
+          (SELECT extract(epoch FROM greatest(deliver_at, now()) - now()) FROM {}
+           WHERE error IS NULL AND deliver_at < now() + '1 hour' ORDER BY deliver_at LIMIT 1)",
+        plan.table.quoted()
+    );
+    let rows = ask(client, &statements).await?;
+    let value = |index: usize| rows.first()?.get(index);
+    let next_in = value(1).map(|text| {
+        text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).unwrap_or_default()
+    });
+    let released = Released { is_settled: value(0) == Some("t"), next_in, ..Released::default() };
+    Ok((next_in != Some(Duration::ZERO)).then_some(released))
+}
+
 /// Has PostgreSQL check the types of the columns. Changes nothing.
 pub(super) async fn explain(client: &Client, plan: &Plan) -> Result<(), ControlError> {
     Ok(client.batch_execute(&format!("{TIMERS} EXPLAIN {}", move_rows(plan, "'{}'"))).await?)

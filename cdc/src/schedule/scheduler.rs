@@ -20,6 +20,8 @@ use crate::status::ScheduleStatus;
 const BATCH_MAX: u32 = 500;
 /// The least time between the starts of two releases without a backlog. Events that are due close together share one.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(8);
+/// The longest time for which probes replace the releases, which also check the outbox and its publication.
+const PROBING_TIME: Duration = Duration::from_secs(5);
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -83,6 +85,8 @@ struct Scheduler {
     limit: u32,
     release_at: Instant,
     count_at: Instant,
+    /// The time until which no event is expected, so that a probe precedes each release.
+    probes_until: Instant,
     quiet: Option<Quiet>,
     /// The quiet period in which the table was last counted.
     counted: Option<Quiet>,
@@ -103,6 +107,7 @@ impl Scheduler {
             limit: BATCH_MAX,
             release_at: now,
             count_at: now,
+            probes_until: now,
             quiet: None,
             counted: None,
             deferred_at: now,
@@ -158,7 +163,7 @@ impl Scheduler {
         if self.status.failed > 0 && started >= self.deferred_at {
             self.retry_deferred(client).await?;
         }
-        let released = self.release(client, Rows::Waiting).await?;
+        let released = self.release_waiting(client).await?;
         if self.config.source_options.mode != SourceMode::Polling {
             self.quiet = Quiet::after(&released, position, Instant::now());
         }
@@ -170,6 +175,23 @@ impl Scheduler {
             self.release_at = (Instant::now() + delay).max(started + RELEASE_INTERVAL);
         }
         Ok(())
+    }
+
+    /// Other databases' writes move the WAL too, so most polls of a busy server find nothing.
+    async fn release_waiting(&mut self, client: &Client) -> Result<Released, ScheduleError> {
+        let started = Instant::now();
+        if let Some(plan) = self.plan.as_ref().filter(|_| started < self.probes_until)
+            && let Ok(Some(nothing)) = release::probe(client, plan).await
+        {
+            self.probes_until = self.probes_until.min(started + nothing.next_in.unwrap_or(PROBING_TIME));
+            return Ok(nothing);
+        }
+        self.probes_until = started;
+        let released = self.release(client, Rows::Waiting).await?;
+        if released.events == 0 && !released.has_more {
+            self.probes_until = started + released.next_in.map_or(PROBING_TIME, |next_in| next_in.min(PROBING_TIME));
+        }
+        Ok(released)
     }
 
     /// Retries that release nothing take at most a tenth of the time.

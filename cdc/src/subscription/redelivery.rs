@@ -143,7 +143,11 @@ impl<'a> Redelivery<'a> {
         let has_all_ids = !choice.ids.is_empty() && missing_ids.is_empty();
         let expired = match has_all_ids || choice.record.is_some() {
             true => Vec::new(),
-            false => expired_topics(&client.admin(), &logs, choice.since_ms).await?,
+            // Records may have expired during the search.
+            false => {
+                expired_topics(&client.admin(), &delivered_logs(&database, &client, choice).await?.0, choice.since_ms)
+                    .await?
+            }
         };
         Ok(Self { database, plan: Plan { types, expired, missing_ids, unreadable, ends } })
     }

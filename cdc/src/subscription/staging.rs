@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Offset};
+use pillion_client::{Admin, Assignment, Client, ClientError, ConsumedRecord, Offset};
 use tokio::time::Instant;
 
 use super::batch::{Batch, record_bytes};
@@ -27,6 +27,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// An open transaction with the temporary table. Its connection must be dropped after an error.
 pub(super) struct Staging<'a> {
     database: &'a Database<'a>,
+    admin: Admin,
     reader: Reader,
     insert: String,
     /// The number of records that were skipped because they are damaged or too large.
@@ -66,7 +67,13 @@ impl<'a> Staging<'a> {
                 SELECT hash, {CONTENT}, {values} FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}) ON CONFLICT DO NOTHING)
              SELECT 1"
         );
-        Ok(Self { database, reader: Reader::new(database.config, client), insert, unreadable: 0 })
+        Ok(Self {
+            database,
+            admin: client.admin(),
+            reader: Reader::new(database.config, client),
+            insert,
+            unreadable: 0,
+        })
     }
 
     /// Copies the committed records in a range of offsets that `is_chosen` accepts.
@@ -94,9 +101,8 @@ impl<'a> Staging<'a> {
                     self.reader.consumer.seek(topic, *partition, Offset::At(offset.max(next_offset) + 1))?;
                 }
                 Err(ClientError::OffsetOutOfRange { .. } | ClientError::LogTruncated { .. }) => {
-                    let reason =
-                        format!("records of {topic} were deleted while they were read. Nothing was changed; try again");
-                    return Err(SubscriptionError::Unavailable(reason));
+                    let start = self.start_after_expiry(log, next_offset).await?;
+                    self.reader.consumer.seek(topic, *partition, Offset::At(start))?;
                 }
                 polled => {
                     let mut records = polled?;
@@ -110,6 +116,18 @@ impl<'a> Staging<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The start of a log whose record at `offset` has expired since the log was listed.
+    async fn start_after_expiry(&self, log: &Log, offset: i64) -> Result<i64> {
+        let starts = self.admin.list_offsets(&log.topic, Offset::Earliest).await?;
+        let start = starts.iter().find(|start| start.partition == log.partition).and_then(|start| start.offset);
+        start.filter(|start| *start > offset).ok_or_else(|| {
+            SubscriptionError::Unavailable(format!(
+                "{} was truncated while it was read. Nothing was changed; try again",
+                log.topic
+            ))
+        })
     }
 
     async fn insert(&mut self, records: &[ConsumedRecord]) -> Result<()> {
