@@ -172,15 +172,14 @@ async fn prepare_repeats(
     starts: &[(&Log, i64)],
     forgets: bool,
 ) -> Result<()> {
-    let [owner, ids] = ["_owner", "_ids"].map(|suffix| database.name(suffix));
-    let mut staging = Staging::begin(database, client, false).await?;
+    let ids = database.name("_ids");
+    staging::begin(database).await?;
+    let mut staging = Staging::new(database, client, false);
     // Most records are read while the delivery continues, and the rest once the owner's row is locked.
     let mut next_offsets = Vec::from_iter(starts.iter().map(|(_, offset)| *offset));
     for is_locked in [false, true] {
         if is_locked {
-            let lock =
-                format!("SET LOCAL idle_in_transaction_session_timeout = '2min'; UPDATE {owner} SET error = NULL");
-            database.value::<()>(&lock).await?;
+            staging::stop_deliveries(database).await?;
         }
         let mut ends = Vec::new();
         for (index, (log, _)) in starts.iter().enumerate() {

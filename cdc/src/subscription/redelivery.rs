@@ -1,6 +1,9 @@
 //! Gives chosen events to a subscription's workers again. It changes no position and forgets no id.
 //!
 //! Only records before the subscription's positions are read, because the later ones will be delivered anyway.
+//!
+//! Workers may handle a key's later events while the earlier ones are being read or confirmed. Those later events are
+//! then added too, or the key would end with an outdated event.
 
 use std::collections::BTreeMap;
 
@@ -14,13 +17,14 @@ use super::error::{Result, SubscriptionError};
 use super::expiry::{ExpiredTopic, expired_topics};
 use super::offsets::list_topics;
 use super::position::Log;
-use super::schema::{self, EVENT_COLUMNS, SEQUENCE, TYPE_NAME};
-use super::staging::{self, CONTENT, Staging, TABLE};
+use super::redelivery_sql::{counting, delete_needless, insertion, lock_waiting, mark_histories, mark_waiting};
+use super::schema::{self, SEQUENCE};
+use super::staging::{self, Staging, TABLE};
 use super::{store, topics};
 use crate::postgres::quoting::literal;
 
-/// The most types that a plan counts separately.
-const LISTED_TYPES_MAX: u32 = 1000;
+/// The time for which the transaction waits for a person's confirmation.
+const CONFIRMATION_TIME: &str = "10min";
 
 /// The events to deliver again. An event must meet every condition that is set, with any value of a list.
 #[derive(Debug, Clone, Default)]
@@ -43,13 +47,10 @@ pub struct Choice {
     pub is_ignored: bool,
     /// Whether only discarded events are chosen, together with any that `is_ignored` chooses.
     pub is_discarded: bool,
-    /// The ends of an earlier plan, so that a confirmed redelivery includes no newer events.
-    pub ends: Option<Ends>,
 }
 
-/// The offsets before which a plan has read each partition.
-#[derive(Debug, Clone, Default)]
-pub struct Ends(BTreeMap<(String, i32), i64>);
+/// The offset up to which each partition has been read.
+type Ends = BTreeMap<(String, i32), i64>;
 
 /// The events that a redelivery has found.
 #[derive(Debug, Serialize)]
@@ -63,9 +64,6 @@ pub struct Plan {
     pub missing_ids: Vec<String>,
     /// The number of records in the range that are damaged or larger than `max.record.bytes`.
     pub unreadable: u64,
-    /// The ends of the range.
-    #[serde(skip)]
-    pub ends: Ends,
 }
 
 /// The chosen events of one type.
@@ -78,7 +76,11 @@ pub struct TypeCounts {
     pub events: u64,
     /// The number of those that a worker has taken before.
     pub handled_before: u64,
-    /// The number of those that are not remembered, so that they may or may not have been handled.
+    /// The number of those that a worker for every type may have taken, which may have had no handler.
+    pub taken: u64,
+    /// The number of events that a person has discarded, and that will be delivered again.
+    pub discarded: u64,
+    /// The number of events that will be delivered again, and are not remembered. They may have been handled.
     pub unknown: u64,
     /// The number of further events that are still waiting, and are not added again.
     pub waiting: u64,
@@ -89,8 +91,20 @@ pub struct TypeCounts {
 /// A redelivery in an open transaction. Dropping it changes nothing.
 pub struct Redelivery<'a> {
     database: Database<'a>,
+    client: Client,
+    choice: &'a Choice,
+    ends: Ends,
     /// The events that it has found.
     pub plan: Plan,
+}
+
+/// The result of a redelivery.
+#[derive(Debug, Default, Deserialize)]
+pub struct Redelivered {
+    /// The number of events that were added.
+    pub count: u64,
+    /// Whether a handler has kept an event of the chosen keys for so long that it could not be put in order.
+    pub was_held: bool,
 }
 
 impl Choice {
@@ -113,58 +127,59 @@ impl<'a> Redelivery<'a> {
     ///
     /// # Errors
     /// If the database, its tables or the cluster cannot be used, or a chosen topic is not subscribed.
-    pub async fn prepare(config: &'a SubscriptionConfig, choice: &Choice) -> Result<Self> {
+    pub async fn prepare(config: &'a SubscriptionConfig, choice: &'a Choice) -> Result<Self> {
         let database = Database::open(config, false).await?;
         database.require_types()?;
         let client = topics::connect(config).await?;
-        let (logs, ends) = delivered_logs(&database, &client, choice).await?;
+        let mut ends = Ends::new();
+        staging::begin(&database).await?;
+        let unreadable = copy_delivered(&database, &client, choice, &mut ends).await?;
 
-        let mut staging = Staging::begin(&database, &client, true).await?;
-        for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
-            let firsts = match choice.since_ms {
-                Some(since_ms) => {
-                    client.admin().list_offsets(&logs[0].topic, Offset::Timestamp(since_ms.max(0))).await?
-                }
-                None => Vec::new(),
-            };
-            for log in logs {
-                let end = ends.0.get(&(log.topic.clone(), log.partition)).copied().unwrap_or(0);
-                let first = firsts.iter().find(|first| first.partition == log.partition);
-                let offsets = match choice.record {
-                    Some((_, offset)) => offset.max(log.start)..end.min(offset.saturating_add(1)),
-                    None => first.map_or(log.start, |first| first.offset.unwrap_or(end))..end,
-                };
-                staging.copy(log, offsets, &|record| choice.matches(record, config)).await?;
-            }
-        }
-        let unreadable = staging.finish().await?;
+        let statements = format!(
+            "SET LOCAL idle_in_transaction_session_timeout = '{CONFIRMATION_TIME}'; {}; {}; {}",
+            mark_histories(&database, choice.is_ignored, choice.is_discarded),
+            mark_waiting(&database, "waiting"),
+            counting(&database, &choice.ids)
+        );
+        let (types, missing_ids): (_, Vec<_>) = database.bulk_value(&statements).await?;
 
-        let (types, missing_ids): (_, Vec<_>) = database.bulk_value(&classification(&database, choice)).await?;
-        let has_all_ids = !choice.ids.is_empty() && missing_ids.is_empty();
-        let expired = match has_all_ids || choice.record.is_some() {
-            true => Vec::new(),
+        let mut expired = Vec::new();
+        if choice.record.is_none() && (choice.ids.is_empty() || !missing_ids.is_empty()) {
             // Records may have expired during the search.
-            false => {
-                expired_topics(&client.admin(), &delivered_logs(&database, &client, choice).await?.0, choice.since_ms)
-                    .await?
-            }
-        };
-        Ok(Self { database, plan: Plan { types, expired, missing_ids, unreadable, ends } })
+            let (logs, _) = delivered_logs(&database, &client, choice).await?;
+            expired = expired_topics(&client.admin(), &logs, choice.since_ms).await?;
+        }
+        Ok(Self { database, client, choice, ends, plan: Plan { types, expired, missing_ids, unreadable } })
     }
 
-    /// Adds the events, and returns their number.
+    /// Adds the events. It must be called within ten minutes.
     ///
     /// # Errors
     /// If the database cannot be used. Nothing has changed then, unless the connection was lost during the commit.
-    pub async fn execute(self) -> Result<u64> {
-        let database = &self.database;
+    pub async fn execute(self) -> Result<Redelivered> {
+        let Self { database, client, choice, mut ends, .. } = self;
+        let database = &database;
+        database.bulk_value::<()>(&format!("ALTER TABLE {TABLE} ALTER is_newer SET DEFAULT true")).await.map_err(
+            |error| {
+                SubscriptionError::Unavailable(format!(
+                    "nothing was changed, perhaps because the confirmation took too long: {error}"
+                ))
+            },
+        )?;
+        // Most of the newer records are read while the delivery continues.
+        copy_delivered(database, &client, choice, &mut ends).await?;
+        staging::stop_deliveries(database).await?;
+        copy_delivered(database, &client, choice, &mut ends).await?;
+
         let [table, aside, recount] = ["", "_aside", "_recount"].map(|suffix| database.name(suffix));
         let sequence = literal(&database.name(SEQUENCE));
         let statements = [
             format!("SELECT {}", schema::lock(&database.config.table)),
-            // Another redelivery may have added some of the events since they were counted.
-            mark_waiting(database),
-            format!("DELETE FROM {TABLE} WHERE history IN ('waiting', 'without-handler')"),
+            mark_histories(database, choice.is_ignored, choice.is_discarded),
+            lock_waiting(database),
+            mark_waiting(database, "still-waiting"),
+            format!("DELETE FROM {TABLE} WHERE history IN ('still-waiting', 'without-handler')"),
+            delete_needless(),
             // Logical replication copies the rows without the sequence.
             format!(
                 "SELECT setval({sequence}, last) FROM greatest((SELECT max(seq) FROM {table}), (SELECT max(seq) FROM {aside})) last
@@ -174,11 +189,39 @@ impl<'a> Redelivery<'a> {
             staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {}", staging::is_skipped(database))),
             format!("SELECT {recount}(ARRAY(SELECT name FROM {} WHERE set_aside > 0))", database.name("_types")),
             format!("SELECT pg_notify({}, '')", literal(&database.config.table.name)),
-            format!("SELECT count(*) FROM {TABLE}"),
+            format!(
+                "SELECT json_build_object('count', count(*), 'was_held', current_setting('pillion.was_held', true) = 'on' IS TRUE)
+                 FROM {TABLE}"
+            ),
             "COMMIT".to_owned(),
         ];
         database.bulk_value(&statements.join(";\n")).await
     }
+}
+
+/// Copies the chosen records that have been delivered since `ends`, and advances those. Returns the number of unreadable ones.
+async fn copy_delivered(database: &Database<'_>, client: &Client, choice: &Choice, ends: &mut Ends) -> Result<u64> {
+    let (logs, delivered) = delivered_logs(database, client, choice).await?;
+    let mut staging = Staging::new(database, client, true);
+    for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
+        let firsts = match choice.since_ms {
+            Some(since_ms) => client.admin().list_offsets(&logs[0].topic, Offset::Timestamp(since_ms.max(0))).await?,
+            None => Vec::new(),
+        };
+        for log in logs {
+            let place = (log.topic.clone(), log.partition);
+            let end = delivered.get(&place).copied().unwrap_or(0);
+            let first = firsts.iter().find(|first| first.partition == log.partition);
+            let start =
+                first.map_or(log.start, |first| first.offset.unwrap_or(end)).max(ends.insert(place, end).unwrap_or(0));
+            let offsets = match choice.record {
+                Some((_, offset)) => offset.max(start)..end.min(offset.saturating_add(1)),
+                None => start..end,
+            };
+            staging.copy(log, offsets, &|record| choice.matches(record, database.config)).await?;
+        }
+    }
+    staging.finish().await
 }
 
 /// The chosen partitions, and the offsets up to which they have been delivered.
@@ -202,91 +245,7 @@ async fn delivered_logs(database: &Database<'_>, client: &Client, choice: &Choic
                 log.topic, database.config.name
             )));
         }
-        let confirmed_end = choice.ends.as_ref().map_or(i64::MAX, |ends| ends.0.get(&place).copied().unwrap_or(0));
-        ends.insert(place, position.next_offset.min(log.end).min(confirmed_end));
+        ends.insert(place, position.next_offset.min(log.end));
     }
-    Ok((logs, Ends(ends)))
-}
-
-/// A statement that marks the copied records whose events are waiting.
-fn mark_waiting(database: &Database<'_>) -> String {
-    let contents = staging::waiting_tables(database)
-        .into_iter()
-        .map(|table| format!("SELECT {CONTENT} FROM {table} e WHERE {}", staging::has_chosen_key()));
-    let contents = Vec::from_iter(contents).join(" UNION ALL ");
-    format!(
-        "UPDATE {TABLE} SET history = 'waiting' WHERE history IS DISTINCT FROM 'waiting' AND content IN ({contents})"
-    )
-}
-
-/// The statements that find each copied record's history, and return the counts and the missing ids.
-fn classification(database: &Database<'_>, choice: &Choice) -> String {
-    let [skipped, ids, types, workers, take_time] =
-        ["_skipped", "_ids", "_types", "_workers", "_take_time"].map(|suffix| database.name(suffix));
-    let Choice { is_ignored, is_discarded, .. } = choice;
-    let is_skipped = staging::is_skipped(database);
-    let chosen_ids = literal(&serde_json::json!(choice.ids).to_string());
-    format!(
-        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' ELSE 'ignored' END FROM {skipped} s WHERE {is_skipped};
-         DELETE FROM {TABLE} WHERE ({is_ignored} OR {is_discarded})
-            AND (history = 'ignored' AND {is_ignored} OR history = 'discarded' AND {is_discarded}) IS NOT TRUE;
-         UPDATE {TABLE} e SET history = 'without-handler' WHERE {TYPE_NAME} IN (SELECT name FROM {types} WHERE ignored_by IS NOT NULL)
-            AND (SELECT to_timestamp(last_value) FROM {take_time}) < (SELECT requested_at FROM {workers}) - interval '15 seconds';
-         {};
-         WITH events AS (
-            SELECT left({TYPE_NAME}, 255) AS name,
-                coalesce(history, CASE WHEN i.hash IS NULL THEN 'unknown' ELSE 'handled' END) AS history
-            FROM {TABLE} e LEFT JOIN {ids} i USING (hash)),
-         listed AS (SELECT name FROM events GROUP BY name ORDER BY count(*) DESC, name LIMIT {LISTED_TYPES_MAX})
-         SELECT json_build_array(
-            ARRAY(SELECT json_build_object('name', coalesce(listed.name, ''),
-                    'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'without-handler')),
-                    'handledBefore', count(*) FILTER (WHERE history = 'handled'), 'unknown', count(*) FILTER (WHERE history = 'unknown'),
-                    'waiting', count(*) FILTER (WHERE history = 'waiting'),
-                    'withoutHandler', count(*) FILTER (WHERE history = 'without-handler'))
-                FROM events LEFT JOIN listed USING (name) GROUP BY listed.name ORDER BY listed.name),
-            ARRAY(SELECT json_array_elements_text({chosen_ids}) EXCEPT SELECT id FROM {TABLE}))",
-        mark_waiting(database)
-    )
-}
-
-/// A statement that adds the copied records in the order of their topics.
-///
-/// A waiting event that follows one of them in its key gets a new number too, unless a handler has it. All new numbers
-/// are above those of the events that are being handled, so no key is handled twice at once. Timestamps may fall within
-/// a partition, so the partitions are merged by the highest timestamp so far.
-fn insertion(database: &Database<'_>) -> String {
-    let [table, aside, types] = ["", "_aside", "_types"].map(|suffix| database.name(suffix));
-    let sequence = literal(&database.name(SEQUENCE));
-    let place = "lane, topic, partition, record_offset, record_time";
-    format!(
-        "WITH events AS (
-            SELECT hash, NULL::bigint AS seq, {place} FROM {TABLE}
-            UNION ALL SELECT NULL, seq, {place} FROM {table} WHERE lane IN (SELECT lane FROM {TABLE})
-            UNION ALL SELECT NULL, seq, {place} FROM {aside} WHERE lane IN (SELECT lane FROM {TABLE})
-         ), ranked AS (
-            SELECT hash, seq, lane, row_number() OVER (ORDER BY merge_time NULLS FIRST, topic, partition, record_offset) AS rank
-            FROM (SELECT *, max(record_time) OVER (PARTITION BY topic, partition ORDER BY record_offset) AS merge_time FROM events) e
-         ), placed AS (
-            SELECT hash, seq, min(rank) FILTER (WHERE seq IS NULL) OVER (PARTITION BY lane) AS first_added,
-                CASE WHEN seq IS NULL THEN rank ELSE max(rank) FILTER (WHERE seq IS NOT NULL) OVER (PARTITION BY lane ORDER BY seq) END AS place
-            FROM ranked
-         ), numbered AS MATERIALIZED (
-            SELECT hash, seq, nextval({sequence}) AS new_seq FROM (SELECT * FROM placed WHERE place >= first_added ORDER BY place, seq) p
-         ), added AS (
-            SELECT new_seq, t.name, e.* FROM numbered JOIN {TABLE} e USING (hash)
-            LEFT JOIN {types} t ON t.name = {TYPE_NAME} AND t.set_aside > 0
-         ), overtaken AS (
-            DELETE FROM {table} WHERE seq IN (SELECT seq FROM {table} WHERE seq IN (SELECT seq FROM numbered) FOR UPDATE SKIP LOCKED)
-            RETURNING *
-         ), renumbered AS (
-            UPDATE {aside} a SET seq = n.new_seq FROM numbered n WHERE a.seq = n.seq
-         ), added_aside AS (
-            INSERT INTO {aside} (name, seq, {EVENT_COLUMNS}) SELECT name, new_seq, {EVENT_COLUMNS} FROM added WHERE name IS NOT NULL
-         )
-         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error) OVERRIDING SYSTEM VALUE
-         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL FROM added WHERE name IS NULL
-         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error FROM overtaken JOIN numbered USING (seq)
-         ORDER BY 1"
-    )
+    Ok((logs, ends))
 }

@@ -178,14 +178,15 @@ BEGIN
         FROM (
             SELECT min(c.lane) AS lane, min(c.seq) AS seq, max(c.seq) AS last_seq, count(*) AS events,
                 min(c.received_at) AS received_at, max(c.retry_at) AS retry_at, max(c.attempts) AS attempts,
-                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AND min(c.seq) FILTER (WHERE c.is_wanted) = min(c.seq) AS is_due,
+                (max(c.retry_at) > statement_timestamp()) IS NOT TRUE AND (types IS NULL
+                    OR NOT EXISTS (SELECT FROM {table} earlier WHERE earlier.lane = c.lane AND earlier.seq < min(c.seq))) AS is_due,
                 min(age(c.xmin)) AS written_age,
                 min(age(c.xmax)) FILTER (WHERE c.xmax <> '0' AND c.xmax <> c.xmin) AS taken_age
             FROM (
-                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax,
-                    types IS NULL OR {type_name} = ANY (types) AS is_wanted
-                FROM {table} e
-                WHERE e.seq >= next_seq AND (e.lane IS NULL OR e.lane NOT IN (SELECT unnest(seen))) ORDER BY e.seq LIMIT chunk
+                SELECT e.seq, e.lane, e.received_at, e.retry_at, e.attempts, e.xmin, e.xmax FROM {table} e
+                WHERE e.seq >= next_seq AND (types IS NULL OR {type_name} = ANY (types))
+                    AND (e.lane IS NULL OR e.lane NOT IN (SELECT unnest(seen)))
+                ORDER BY e.seq LIMIT chunk
             ) c GROUP BY c.lane, CASE WHEN c.lane IS NULL THEN c.seq END
         ) h;
         chunk := chunk * 2;
@@ -353,11 +354,11 @@ BEGIN
     PERFORM setval({sequence}, last_seq)
     FROM greatest((SELECT max(seq) FROM {table} WHERE seq > issued), (SELECT max(seq) FROM {table_aside} WHERE seq > issued)) last_seq
     WHERE last_seq IS NOT NULL;
-    -- While a type has events that are set aside, its new events must follow them.
+    -- An event is set aside if its type is unwanted, or if it must follow such an event of its type and key.
     wanted := {table_wanted}();
     diverted := ARRAY(
         SELECT n FROM (SELECT DISTINCT {type_name} FROM (SELECT unnest(types), unnest(topic_names)) e (type, topic)) names (n)
-        WHERE n <> ALL (wanted) AND wanted IS NOT NULL OR (SELECT t.set_aside > 0 FROM {table_types} t WHERE t.name = n));
+        WHERE n <> ALL (wanted) OR (SELECT t.set_aside > 0 FROM {table_types} t WHERE t.name = n));
     IF cardinality(diverted) = 0 THEN
         INSERT INTO {table} ({event_columns})
         SELECT {event_columns} FROM {batch} WHERE n <> ALL (duplicates);
@@ -367,8 +368,9 @@ BEGIN
 
     PERFORM {table_track}(diverted);
     WITH events AS MATERIALIZED (
-        SELECT nextval({sequence}) AS seq, e.*, CASE WHEN {type_name} <> ALL (diverted) THEN NULL
-            ELSE coalesce((SELECT t.name FROM {table_types} t WHERE t.name = {type_name}), '') END AS name,
+        SELECT nextval({sequence}) AS seq, e.*,
+            CASE WHEN {type_name} <> ALL (wanted) THEN coalesce((SELECT t.name FROM {table_types} t WHERE t.name = {type_name}), '')
+                ELSE (SELECT a.name FROM {table_aside} a WHERE a.name = {type_name} AND a.lane = e.lane LIMIT 1) END AS name,
             wanted IS NOT NULL AND {type_name} = ANY (ARRAY(
                 SELECT t.name FROM {table_types} t WHERE t.name = ANY (diverted) AND t.ignored_by IS NOT NULL)) AS is_ignored
         FROM {batch} WHERE n <> ALL (duplicates)

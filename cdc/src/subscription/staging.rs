@@ -24,40 +24,51 @@ pub(super) const CONTENT: &str = "sha256(convert_to(row(e.topic, coalesce(e.id, 
 /// The longest wait for the next record.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An open transaction with the temporary table. Its connection must be dropped after an error.
+/// Fills the temporary table of a transaction that has [begun](begin).
 pub(super) struct Staging<'a> {
     database: &'a Database<'a>,
     admin: Admin,
     reader: Reader,
     insert: String,
     /// The number of records that were skipped because they are damaged or too large.
-    pub(super) unreadable: u64,
+    unreadable: u64,
+}
+
+/// Begins a transaction with an empty temporary table. The connection must be dropped after an error.
+pub(super) async fn begin(database: &Database<'_>) -> Result<()> {
+    let privilege = "SELECT json_build_array(has_database_privilege(current_database(), 'TEMPORARY'), current_user)";
+    let (is_allowed, role): (bool, String) = database.value(privilege).await?;
+    if !is_allowed {
+        let (name, role) = (identifier(database.config.postgres.database()), identifier(&role));
+        return Err(SubscriptionError::Fatal(format!(
+            "this needs a temporary table, and nothing was changed. As the database's owner, run: \
+                 GRANT TEMPORARY ON DATABASE {name} TO {role};"
+        )));
+    }
+
+    // The transaction is idle while the topics are searched.
+    let create = format!(
+            "BEGIN; {HOLD_LOCK} SET LOCAL idle_in_transaction_session_timeout = '1h';
+             CREATE TEMPORARY TABLE {TABLE} ON COMMIT DROP AS
+                SELECT NULL::uuid AS hash, NULL::bytea AS content, NULL::text AS history, false AS is_newer, {EVENT_COLUMNS}
+                FROM {} WITH NO DATA;
+             ALTER TABLE {TABLE} ADD PRIMARY KEY (hash), ALTER is_newer SET DEFAULT false",
+            database.name("")
+        );
+    database.bulk_value(&create).await
+}
+
+/// Waits for a running delivery, and holds up further ones until the transaction ends.
+pub(super) async fn stop_deliveries(database: &Database<'_>) -> Result<()> {
+    let owner = database.name("_owner");
+    database
+        .value(&format!("SET LOCAL idle_in_transaction_session_timeout = '2min'; UPDATE {owner} SET token = token"))
+        .await
 }
 
 impl<'a> Staging<'a> {
-    /// Begins the transaction. Unless it `keeps_payloads`, the table's payloads are null.
-    pub(super) async fn begin(database: &'a Database<'a>, client: &Client, keeps_payloads: bool) -> Result<Self> {
-        let privilege =
-            "SELECT json_build_array(has_database_privilege(current_database(), 'TEMPORARY'), current_user)";
-        let (is_allowed, role): (bool, String) = database.value(privilege).await?;
-        if !is_allowed {
-            let (name, role) = (identifier(database.config.postgres.database()), identifier(&role));
-            return Err(SubscriptionError::Fatal(format!(
-                "this needs a temporary table, and nothing was changed. As the database's owner, run: \
-                 GRANT TEMPORARY ON DATABASE {name} TO {role};"
-            )));
-        }
-
-        // The transaction is idle while the topics are searched.
-        let create = format!(
-            "BEGIN; {HOLD_LOCK} SET LOCAL idle_in_transaction_session_timeout = '1h';
-             CREATE TEMPORARY TABLE {TABLE} ON COMMIT DROP AS
-                SELECT NULL::uuid AS hash, NULL::bytea AS content, NULL::text AS history, {EVENT_COLUMNS} FROM {} WITH NO DATA;
-             ALTER TABLE {TABLE} ADD PRIMARY KEY (hash)",
-            database.name("")
-        );
-        database.bulk_value::<()>(&create).await?;
-
+    /// Unless it `keeps_payloads`, the table's payloads are null.
+    pub(super) fn new(database: &'a Database<'a>, client: &Client, keeps_payloads: bool) -> Self {
         let values = EVENT_COLUMNS.replace("headers", "headers::jsonb");
         let values = if keeps_payloads { values } else { values.replace("payload", "NULL") };
         let parameters = Vec::from_iter((1..=13).map(|number| format!("${number}"))).join(", ");
@@ -67,13 +78,7 @@ impl<'a> Staging<'a> {
                 SELECT hash, {CONTENT}, {values} FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}) ON CONFLICT DO NOTHING)
              SELECT 1"
         );
-        Ok(Self {
-            database,
-            admin: client.admin(),
-            reader: Reader::new(database.config, client),
-            insert,
-            unreadable: 0,
-        })
+        Self { database, admin: client.admin(), reader: Reader::new(database.config, client), insert, unreadable: 0 }
     }
 
     /// Copies the committed records in a range of offsets that `is_chosen` accepts.

@@ -24,6 +24,8 @@ pub struct EventTypes {
     pub all: Vec<EventType>,
     /// Whether events without a handler are being set aside. That needs running workers, none of which takes every type.
     pub is_sorting: bool,
+    /// Whether a worker takes every type, although another has requested types within the last day.
+    pub has_mixed_workers: bool,
 }
 
 /// One event type in one subscription.
@@ -118,9 +120,13 @@ impl EventTypes {
         if !database.has_types {
             return Ok(Self::default());
         }
-        let [types, workers, wanted] = ["_types", "_workers", "_wanted"].map(|suffix| database.name(suffix));
+        let [types, workers, wanted, take_time] =
+            ["_types", "_workers", "_wanted", "_take_time"].map(|suffix| database.name(suffix));
         let query = format!(
-            "SELECT json_build_object('is_sorting', {wanted}() IS NOT NULL, 'all', ARRAY(
+            "SELECT json_build_object('is_sorting', {wanted}() IS NOT NULL,
+                'has_mixed_workers', EXISTS (SELECT FROM {workers}, {take_time} WHERE requested_at > now() - interval '1 day'
+                    AND to_timestamp(last_value) >= requested_at - interval '15 seconds'),
+                'all', ARRAY(
                 SELECT json_build_object('name', name, 'setAside', set_aside, 'ignored', greatest(ignored, 0),
                     'setAsideMs', abs(extract(epoch FROM now() - set_aside_since) * 1000)::bigint,
                     'state', CASE WHEN ignored_by = 'command' THEN 'ignored-by-command' WHEN ignored_by = 'limit' THEN 'ignored'
@@ -159,7 +165,7 @@ mod tests {
 
     fn types(is_sorting: bool, state: TypeState, set_aside: u64) -> EventTypes {
         let event_type = EventType { name: "Refunded".to_owned(), state, set_aside, set_aside_ms: None, ignored: 0 };
-        EventTypes { all: vec![event_type], is_sorting }
+        EventTypes { all: vec![event_type], is_sorting, has_mixed_workers: false }
     }
 
     #[test]

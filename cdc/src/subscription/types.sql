@@ -34,7 +34,7 @@ CREATE TABLE IF NOT EXISTS {table_skipped} (
 
 DO $pillion$ BEGIN
     IF to_regclass('{table_aside_name}') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS {index_aside_name} ON {table_aside} (name);
+        CREATE INDEX IF NOT EXISTS {index_aside_name} ON {table_aside} (name, lane);
     END IF;
     IF to_regclass('{table_skipped_age}') IS NULL THEN
         CREATE INDEX IF NOT EXISTS {index_skipped_age} ON {table_skipped} (stored_at);
@@ -150,6 +150,7 @@ DECLARE
     leaving bigint[] := ARRAY[]::bigint[];
     moved text[];
     coming_back text[];
+    is_settled boolean;
     overflow_end bigint;
 BEGIN
     IF current_setting('transaction_isolation') <> 'read committed' THEN
@@ -188,13 +189,15 @@ BEGIN
     END IF;
 
     -- The limits apply only after all programs of the service have had time to start.
-    IF wanted IS NOT NULL AND workers.running_since <= workers.requested_at - interval '1 minute' THEN
+    IF wanted IS NOT NULL THEN
+        is_settled := workers.running_since <= workers.requested_at - interval '1 minute';
         UPDATE {table_types} SET ignored_by = 'limit'
         WHERE requested_at IS NULL AND ignored_by IS NULL AND name <> ''
-            AND (set_aside >= {set_aside_max} OR set_aside_since < now() - interval '4 days');
+            AND (set_aside >= {set_aside_max} AND set_aside_since <= now() - interval '1 minute'
+                OR is_settled AND set_aside_since < now() - interval '4 days');
         -- The types without a row may include one whose handler is coming, so only their oldest events are ignored.
-        SELECT max(a.seq) FILTER (WHERE a.received_at < now() - interval '4 days' OR a.newer >= {set_aside_max} * 0.9) INTO overflow_end
-        FROM (SELECT seq, received_at, row_number() OVER (ORDER BY seq DESC) AS newer FROM {table_aside} WHERE name = '') a;
+        SELECT max(a.seq) FILTER (WHERE is_settled AND a.received_at < now() - interval '4 days' OR a.newer >= {set_aside_max} * 0.9)
+        INTO overflow_end FROM (SELECT seq, received_at, row_number() OVER (ORDER BY seq DESC) AS newer FROM {table_aside} WHERE name = '') a;
         PERFORM {table_drop}('', overflow_end) WHERE overflow_end IS NOT NULL;
     END IF;
     PERFORM {table_drop}(name, NULL) FROM {table_types}
@@ -216,7 +219,8 @@ BEGIN
     ELSIF current_setting('pillion.has_taken', true) = 'on' THEN
         RAISE 'this transaction has taken an event' USING HINT = 'Request or ignore event types in a transaction of their own.';
     END IF;
-    PERFORM {lock};
+    -- Deliveries wait for this transaction, so its client must not keep it open.
+    PERFORM set_config('idle_in_transaction_session_timeout', '10s', true), {lock};
     INSERT INTO {table_types} (name) SELECT unnest(types) ON CONFLICT DO NOTHING;
     IF FOUND AND (SELECT count(*) FROM {table_types}) > 3000 THEN
         RAISE 'a subscription can have at most 3000 event types';
@@ -240,9 +244,8 @@ BEGIN
         OR EXISTS (SELECT FROM unnest(types) n WHERE NOT EXISTS (SELECT FROM {table_types} t
             WHERE t.name = n AND t.requested_at > clock_timestamp() - interval '3 seconds' AND t.ignored_by IS NULL AND t.set_aside = 0))
     THEN
-        -- Deliveries wait for this transaction, so its client must not keep it open. A crash may lose it, because it is repeated.
-        PERFORM set_config('idle_in_transaction_session_timeout', '10s', true), set_config('synchronous_commit', 'off', true),
-            set_config('pillion.has_requested', 'on', true);
+        -- A crash may lose this transaction, because it is repeated.
+        PERFORM set_config('synchronous_commit', 'off', true), set_config('pillion.has_requested', 'on', true);
         PERFORM {table_declare}(types);
         UPDATE {table_types} SET requested_at = clock_timestamp(), ignored_by = NULL WHERE name = ANY (types);
         INSERT INTO {table_workers} AS w (running_since, requested_at) VALUES (clock_timestamp(), clock_timestamp())

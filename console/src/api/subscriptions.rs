@@ -114,7 +114,7 @@ pub(super) async fn redeliver(
         return Err(ApiError::missing("the record has expired, cannot be read, or has not been delivered yet"));
     };
     let has_handler = counts.without_handler == 0;
-    let count = redelivery.execute().await.map_err(|error| ApiError::upstream(&error))?;
+    let count = Box::pin(redelivery.execute()).await.map_err(|error| ApiError::upstream(&error))?.count;
     if count > 0 {
         tracing::warn!(subscription = name, topic, partition, offset, "redelivered an event from the console");
     }

@@ -131,6 +131,9 @@ codes! {
     TYPE_MISSPELLED = "type-misspelled", Warning, "an event type may be misspelled",
         "No service handles a type that differs from one of this service's types only in case, separators or one letter.",
         "Give the service a handler under the name that is sent. If it does not need these events, run `pillion subscription ignore NAME --type TYPE`.";
+    WORKERS_MIXED = "workers-mixed", Warning, "a worker takes events of every type",
+        "A worker has called `received_events_take` for a minute, although another has requested its event types within the last day.",
+        "Replace that worker's file with the current one. If it has deleted events that another handler needs, `pillion subscription redeliver --help` shows how to get them back.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Give the handler a timeout.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",

@@ -9,6 +9,8 @@ use super::subscriptions::WORKER_TIME;
 use super::{Problem, Subject, codes};
 use crate::watched::Watched;
 
+/// Old and new workers overlap for about this long in an upgrade.
+const OVERLAP_TIME: Duration = Duration::from_secs(60);
 /// Shorter names differ in one letter too often, as `Sent` and `Seen` do.
 const MISTYPED_LENGTH_MIN: usize = 6;
 
@@ -35,6 +37,10 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
 fn problems(subject: &Subject, types: &EventTypes, context: Context<'_>) -> Vec<Problem> {
     let quoted = |name: &str| if context.shows_names { format!("{name:?}") } else { "(hidden)".to_owned() };
     let mut problems = Vec::new();
+    if types.has_mixed_workers {
+        let detail = "it deletes the events for which it has no handler, including those that were set aside";
+        problems.push(codes::WORKERS_MIXED.of(subject, detail).after(OVERLAP_TIME, 0));
+    }
     for event_type in &types.all {
         let EventType { name, set_aside, .. } = event_type;
         let problem = if let Some(is_stuck) = lacks_handler(event_type, context.stuck_time) {
@@ -105,7 +111,7 @@ mod tests {
             set_aside_ms: Some(minutes * 60_000),
             ignored: 0,
         };
-        EventTypes { all: rows.iter().map(row).collect(), is_sorting: true }
+        EventTypes { all: rows.iter().map(row).collect(), is_sorting: true, has_mixed_workers: false }
     }
 
     fn found(own: &EventTypes, other: &EventTypes, shows_names: bool) -> Vec<Problem> {
@@ -150,6 +156,13 @@ mod tests {
         assert_eq!(found(&with(TypeState::IgnoredByCommand), &nothing, true), []);
         assert_eq!(found(&with(TypeState::NoHandler), &types(&[("OrderCanceled", TypeState::Handled, 0)]), true), []);
         assert!(!found(&with(TypeState::NoHandler), &nothing, false)[0].message().contains("Cancel"));
+    }
+
+    #[test]
+    fn a_worker_for_every_type_beside_others_is_a_warning_after_an_upgrades_overlap() {
+        let mixed = EventTypes { has_mixed_workers: true, ..EventTypes::default() };
+        let [problem] = &found(&mixed, &EventTypes::default(), true)[..] else { panic!("expected one problem") };
+        assert_eq!((problem.severity, problem.delay.map(|delay| delay.time)), (Warning, Some(OVERLAP_TIME)));
     }
 
     #[test]

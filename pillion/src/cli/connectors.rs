@@ -51,6 +51,11 @@ impl ConnectorsFlags {
         Ok((self.read(&self.source)?, with_access(layers, &self.access, &self.process())?))
     }
 
+    /// All configured subscriptions, even if `--connector` names one connector.
+    pub(super) fn all_subscriptions(&self) -> Result<Vec<SubscriptionConfig>> {
+        with_access(self.layers(|_| {}), &self.access, &self.process())
+    }
+
     /// As [`Self::all`], but none if the command was given no database and no configuration with one.
     pub(super) fn configured(&self) -> Result<Vec<Chosen>> {
         let is_named = !self.configuration.config.is_empty() || self.source.connector.is_some();

@@ -31,10 +31,16 @@ async fn an_event_does_not_return_before_one_of_its_key_that_is_being_handled() 
 
     scene.request("Placed,Refunded").await?;
     assert_eq!(scene.handle("Refunded").await?, "b1");
+    // The type's new events wait for the returning one only if they have its key.
+    scene.produce("c1:Refunded a3:Refunded c2:Placed").await?;
+    scene.until("SELECT count(*) FROM received_events_ids", "6").await?;
+    let places = "SELECT payload FROM received_events ORDER BY seq; SELECT count(*) FROM received_events_aside";
+    assert_eq!(words(&scene.database, places).await?, "a2 c1 c2 2");
+    assert_eq!(scene.handle("Placed,Refunded").await?, "c1 c2");
     worker.batch_execute("ROLLBACK; SELECT received_events_fail(2, 'not refunded yet')").await?;
-    scene.until_received("a1 a2").await?;
+    scene.until_received("a1 a2 a3").await?;
     assert_eq!(scene.handle("Placed").await?, "");
-    assert_eq!(scene.handle("Placed,Refunded").await?, "a1 a2");
+    assert_eq!(scene.handle("Placed,Refunded").await?, "a1 a2 a3");
     Ok(())
 }
 
@@ -88,6 +94,21 @@ async fn many_events_end_the_wait_for_a_new_handler_but_pause_the_delivery_for_a
     assert_eq!(words(&scene.database, "TABLE received_events").await?, "");
     assert!(scene.command("ignore billing --type Refunded").succeed().await?.contains("100000 waiting events"));
     scene.until_received("a1").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limit_of_a_type_applies_also_if_workers_run_only_briefly() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.database.batch_execute(&insert("'Viewed'", 100_000)).await?;
+    for _ in 0..10 {
+        scene.request("Placed").await?;
+    }
+    assert_eq!(words(&scene.database, COUNTS).await?, "Viewed 100000 0");
+    let later = "DELETE FROM received_events_workers; UPDATE received_events_types SET set_aside_since = set_aside_since - interval '1 minute'";
+    scene.database.batch_execute(later).await?;
+    scene.request("Placed").await?;
+    assert_eq!(words(&scene.database, COUNTS).await?, "Viewed 0 100000");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,9 @@ impl Model {
     fn deliver(&mut self, name: &'static str, key: i64, now: i64) {
         let place = if self.is_sorting(now) && self.ignored.contains(name) {
             Place::Ignored
-        } else if self.is_unwanted(name, now) || self.has(name, Place::Aside) {
+        } else if self.is_unwanted(name, now)
+            || self.events.iter().any(|it| (it.name, it.key, it.place) == (name, key, Place::Aside))
+        {
             Place::Aside
         } else {
             Place::Waiting

@@ -89,12 +89,59 @@ async fn a_redelivered_event_waits_for_the_one_of_its_key_that_is_being_handled(
     worker.batch_execute("SELECT received_events_take(); COMMIT; BEGIN; SELECT received_events_take()").await?;
 
     let plan = scene.command("redeliver billing --key a --yes --json").json().await?;
-    let counts =
-        json!({ "name": "Placed", "events": 1, "handledBefore": 1, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
+    let counts = json!({ "name": "Placed", "events": 1, "handledBefore": 1, "taken": 1, "discarded": 0, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
     assert_eq!((&plan["types"], &plan["redelivered"]), (&json!([counts]), &json!(1)));
     assert_eq!(scene.handle(ALL).await?, "");
     worker.batch_execute("COMMIT").await?;
     assert_eq!(scene.handle(ALL).await?, "a1 a3");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_ends_with_its_newest_event_although_workers_continue_during_a_redelivery() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Placed").await?;
+    scene.until_received("a1").await?;
+    scene.handle(ALL).await?;
+    scene.produce("a2#2:Placed b1#3:Placed").await?;
+    scene.until_received("a2 b1").await?;
+    let waits_for = |event: &str| {
+        format!("SELECT count(*) FROM pg_stat_activity WHERE wait_event = '{event}' AND query ~ 'pillion_chosen'")
+    };
+
+    // The command has read the topic, and is about to count the events.
+    let (blocker, worker) = (scene.postgres.connect().await?, scene.postgres.connect().await?);
+    blocker.batch_execute("BEGIN; LOCK received_events_skipped").await?;
+    let mut command = scene.command("redeliver billing --all --yes").spawn()?;
+    scene.until(&waits_for("relation"), "1").await?;
+    scene.produce("c1#4:Placed a3#5:Placed a4#6:Placed").await?;
+    scene.until_received("a2 b1 c1 a3 a4").await?;
+    scene.database.batch_execute("DELETE FROM received_events WHERE payload = 'c1'").await?;
+    assert_eq!(words(&worker, "BEGIN; SELECT payload FROM received_events_take(2)").await?, "a2 b1");
+    blocker.batch_execute("COMMIT").await?;
+    scene.until(&waits_for("transactionid"), "1").await?;
+    worker.batch_execute("COMMIT").await?;
+
+    assert!(command.ended().await?.success(), "{}", command.log());
+    assert_eq!(scene.handle(ALL).await?, "a1 a2 a3 a4");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn republishing_names_the_redelivery() -> Result<()> {
+    let scene = Scene::start().await?;
+    let url = scene.postgres.url();
+    Pillion::new("outbox init --apply --postgres").arg(&url).succeed().await?;
+    let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type) VALUES (gen_random_uuid(), 'order', '1', 'Placed') RETURNING id";
+    let id = words(&scene.database, insert).await?;
+    let republish = |topics| {
+        let command = scene.configured(&format!("outbox republish --connector orders --id {id}"), &[topics]);
+        command.set([format!("connector.orders.postgres.url={url}")])
+    };
+    let printed = republish("topics=outbox.event.order").succeed().await?;
+    assert!(printed.contains(&format!("`pillion subscription redeliver billing --id {id}`")), "{printed}");
+    assert!(!republish("topics=outbox.event.stock").succeed().await?.contains("redeliver"));
     Ok(())
 }
 

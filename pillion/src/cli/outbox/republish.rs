@@ -129,23 +129,23 @@ impl Republish {
         self.note_subscriptions([&topic], &format!("--id {}", shell_word(id).unwrap_or_else(|| "ID".to_owned())))
     }
 
-    /// Says which subscriptions skip the events of these topics that they have received before.
+    /// Says so if subscriptions skip the events of these topics that they have received before.
     fn note_subscriptions<'a>(&self, topics: impl IntoIterator<Item = &'a String>, choice: &str) -> Result<()> {
         let topics = Vec::from_iter(topics);
-        let (_, all) = self.connectors.with_subscriptions()?;
-        let skipping = all
-            .iter()
-            .filter(|config| config.skips_repeats() && topics.iter().any(|topic| config.topic_filter()(topic)));
-        let names = Vec::from_iter(skipping.map(|config| config.name.as_str()));
-        let name = match names[..] {
-            [] => return Ok(()),
-            [name] => name,
+        let is_skipping = |config: &SubscriptionConfig| {
+            config.skips_repeats() && topics.iter().any(|topic| config.topic_filter()(topic))
+        };
+        // The variables of other services may not be set, and the events have been published by now.
+        let skipping =
+            self.connectors.all_subscriptions().map(|all| Vec::from_iter(all.into_iter().filter(is_skipping)));
+        let name = match skipping.as_deref() {
+            Ok([]) => return Ok(()),
+            Ok([only]) => &only.name,
             _ => "NAME",
         };
         let note = commands::with_files(&format!(
-            "Subscriptions skip the events that they have received before ({}). To have a service handle one again, \
-             run `pillion subscription redeliver {name} {choice}`.",
-            names.join(", ")
+            "A subscription skips the events that it has received before. To have its service handle them again, run \
+             `pillion subscription redeliver {name} {choice}`."
         ));
         if self.json { Ok(writeln!(std::io::stderr(), "{note}")?) } else { Ok(writeln!(std::io::stdout(), "{note}")?) }
     }

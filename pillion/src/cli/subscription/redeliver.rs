@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{Choice, ExpiredTopic, Plan, Redelivery, TypeCounts};
+use pillion_cdc::internal::subscription::{Choice, ExpiredTopic, Plan, Redelivered, Redelivery, TypeCounts};
 use serde_json::json;
 
 use super::{CommonFlags, only};
@@ -78,9 +78,9 @@ impl Redeliver {
         );
         let layers = self.common.layers(Some(&self.name));
         let config = only(with_access(layers, &self.access, &self.common.configuration.process())?)?;
-        let mut choice = self.choice();
+        let choice = self.choice();
 
-        let mut redelivery = Redelivery::prepare(&config, &choice).await?;
+        let redelivery = Redelivery::prepare(&config, &choice).await?;
         let mut document = json!(redelivery.plan);
         let found: u64 = redelivery.plan.types.iter().map(|counts| counts.events).sum();
         let is_waiting = redelivery.plan.types.iter().any(|counts| counts.waiting > 0);
@@ -93,30 +93,28 @@ impl Redeliver {
 
         let outcome = async {
             if self.dry_run || found == 0 && is_waiting {
-                return Ok(0);
+                return Ok(Redelivered::default());
             }
             if found == 0 {
                 bail!("no event can be redelivered, so nothing was changed");
             }
-            if !self.yes {
-                // The transaction must not stay open while a person decides.
-                choice.ends = Some(redelivery.plan.ends.clone());
-                drop(redelivery);
-                confirm(false)?;
-                redelivery = Redelivery::prepare(&config, &choice).await?;
-            }
+            confirm(self.yes)?;
             Ok(redelivery.execute().await?)
         };
         let outcome = Box::pin(outcome).await;
 
         if self.common.json {
             document["subscription"] = json!(self.name);
-            document["redelivered"] = json!(outcome.as_ref().ok().filter(|_| !self.dry_run));
+            document["redelivered"] = json!(outcome.as_ref().ok().filter(|_| !self.dry_run).map(|done| done.count));
             write_json(&mut io::stdout().lock(), &document)?;
-        } else if let (Ok(count), false) = (&outcome, self.dry_run) {
+        } else if let (Ok(Redelivered { count, .. }), false) = (&outcome, self.dry_run) {
             writeln!(io::stdout(), "Redelivered {} to {}.", counted(count, "event"), self.name)?;
         }
-        outcome.map(drop)
+        if outcome?.was_held {
+            let note = "A slow handler was working on an event of these keys, so that event may be handled before earlier ones.";
+            writeln!(io::stderr(), "{note}")?;
+        }
+        Ok(())
     }
 
     fn choice(&self) -> Choice {
@@ -153,6 +151,8 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
     let total = |count: fn(&TypeCounts) -> u64| plan.types.iter().map(count).sum::<u64>();
     for (count, note) in [
         (total(|counts| counts.handled_before), "Handled before, so their handlers will run a second time"),
+        (total(|counts| counts.taken), "Of those, taken by a worker for every type, which may have had no handler"),
+        (total(|counts| counts.discarded), "Discarded by a person, and now included"),
         (
             total(|counts| counts.unknown),
             "Too old to be remembered or never delivered, so they may have been handled before",

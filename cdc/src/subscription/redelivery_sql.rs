@@ -1,0 +1,129 @@
+//! The statements of a redelivery. They act on the copied records in the temporary table of `staging`.
+
+use super::database::Database;
+use super::schema::{EVENT_COLUMNS, SEQUENCE, TYPE_NAME};
+use super::staging::{self, CONTENT, TABLE};
+use crate::postgres::quoting::{do_block, literal};
+
+/// The most types that a plan counts separately.
+const LISTED_TYPES_MAX: u32 = 1000;
+
+/// Marks the records that were ignored or discarded, and those whose type is ignored now. If only ignored or discarded
+/// events are chosen, it deletes the others.
+pub(super) fn mark_histories(database: &Database<'_>, is_ignored: bool, is_discarded: bool) -> String {
+    let [skipped, types, workers, take_time] =
+        ["_skipped", "_types", "_workers", "_take_time"].map(|suffix| database.name(suffix));
+    let is_skipped = staging::is_skipped(database);
+    format!(
+        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' ELSE 'ignored' END
+         FROM {skipped} s WHERE c.history IS NULL AND {is_skipped};
+         DELETE FROM {TABLE} WHERE ({is_ignored} OR {is_discarded})
+            AND (history = 'ignored' AND {is_ignored} OR history = 'discarded' AND {is_discarded}) IS NOT TRUE;
+         UPDATE {TABLE} e SET history = 'without-handler' WHERE {TYPE_NAME} IN (SELECT name FROM {types} WHERE ignored_by IS NOT NULL)
+            AND (SELECT to_timestamp(last_value) FROM {take_time}) < (SELECT requested_at FROM {workers}) - interval '15 seconds'"
+    )
+}
+
+/// Gives this history to the records whose events are waiting.
+pub(super) fn mark_waiting(database: &Database<'_>, history: &str) -> String {
+    let tables = staging::waiting_tables(database);
+    let contents =
+        tables.iter().map(|table| format!("SELECT {CONTENT} FROM {table} e WHERE {}", staging::has_chosen_key()));
+    format!(
+        "UPDATE {TABLE} SET history = '{history}' WHERE content IN ({})",
+        Vec::from_iter(contents).join(" UNION ALL ")
+    )
+}
+
+/// Returns the counts for each type, and those of the `ids` that no record has.
+pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
+    let [remembered, take_time] = ["_ids", "_take_time"].map(|suffix| database.name(suffix));
+    let ids = literal(&serde_json::json!(ids).to_string());
+    format!(
+        "WITH events AS (
+            SELECT left({TYPE_NAME}, 255) AS name, coalesce(history, CASE WHEN i.hash IS NULL THEN 'unknown'
+                WHEN record_time - interval '2 seconds' <= (SELECT to_timestamp(last_value) FROM {take_time}) THEN 'taken'
+                ELSE 'handled' END) AS history
+            FROM {TABLE} e LEFT JOIN {remembered} i USING (hash)),
+         listed AS (SELECT name FROM events GROUP BY name ORDER BY count(*) DESC, name LIMIT {LISTED_TYPES_MAX})
+         SELECT json_build_array(
+            ARRAY(SELECT json_build_object('name', coalesce(listed.name, ''),
+                    'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'without-handler')),
+                    'handledBefore', count(*) FILTER (WHERE history IN ('handled', 'taken')),
+                    'taken', count(*) FILTER (WHERE history = 'taken'),
+                    'discarded', count(*) FILTER (WHERE history = 'discarded'),
+                    'unknown', count(*) FILTER (WHERE history = 'unknown'),
+                    'waiting', count(*) FILTER (WHERE history = 'waiting'),
+                    'withoutHandler', count(*) FILTER (WHERE history = 'without-handler'))
+                FROM events LEFT JOIN listed USING (name) GROUP BY listed.name ORDER BY listed.name),
+            ARRAY(SELECT json_array_elements_text({ids}) EXCEPT SELECT id FROM {TABLE}))"
+    )
+}
+
+/// Waits briefly for the running handlers of the records' keys, and keeps further ones from starting. The newest events
+/// are locked first, or a worker could always be one event ahead.
+pub(super) fn lock_waiting(database: &Database<'_>) -> String {
+    let rows =
+        format!("FROM {} WHERE lane IN (SELECT lane FROM {TABLE}) ORDER BY seq DESC FOR UPDATE", database.name(""));
+    do_block(&format!(
+        "BEGIN
+            PERFORM set_config('lock_timeout', '5s', true);
+            PERFORM {rows};
+         EXCEPTION WHEN lock_not_available THEN
+            PERFORM set_config('pillion.was_held', 'on', true);
+            PERFORM {rows} SKIP LOCKED;
+         END"
+    ))
+}
+
+/// Deletes the records that were not counted and have been handled since, unless a counted one of their key precedes them.
+pub(super) fn delete_needless() -> String {
+    let is_counted = "NOT is_newer AND history IS DISTINCT FROM 'waiting'";
+    format!(
+        "DELETE FROM {TABLE} c WHERE NOT ({is_counted}) AND NOT EXISTS (
+            SELECT FROM (SELECT lane, partition, min(record_offset) AS first FROM {TABLE} WHERE {is_counted} GROUP BY 1, 2) k
+            WHERE k.lane = c.lane AND k.partition = c.partition AND k.first < c.record_offset)"
+    )
+}
+
+/// Adds the records in the order of their topics.
+///
+/// A waiting event that follows one of them in its key gets a new number too, unless a handler has it. All new numbers
+/// are above those of the events that are being handled, so no key is handled twice at once. Timestamps may fall within
+/// a partition, so the partitions are merged by the highest timestamp so far.
+pub(super) fn insertion(database: &Database<'_>) -> String {
+    let [table, aside, types, wanted] = ["", "_aside", "_types", "_wanted"].map(|suffix| database.name(suffix));
+    let sequence = literal(&database.name(SEQUENCE));
+    let place = "lane, topic, partition, record_offset, record_time";
+    format!(
+        "WITH events AS (
+            SELECT hash, NULL::bigint AS seq, {place} FROM {TABLE}
+            UNION ALL SELECT NULL, seq, {place} FROM {table} WHERE lane IN (SELECT lane FROM {TABLE})
+            UNION ALL SELECT NULL, seq, {place} FROM {aside} WHERE lane IN (SELECT lane FROM {TABLE})
+         ), ranked AS (
+            SELECT hash, seq, lane, row_number() OVER (ORDER BY merge_time NULLS FIRST, topic, partition, record_offset) AS rank
+            FROM (SELECT *, max(record_time) OVER (PARTITION BY topic, partition ORDER BY record_offset) AS merge_time FROM events) e
+         ), placed AS (
+            SELECT hash, seq, min(rank) FILTER (WHERE seq IS NULL) OVER (PARTITION BY lane) AS first_added,
+                CASE WHEN seq IS NULL THEN rank ELSE max(rank) FILTER (WHERE seq IS NOT NULL) OVER (PARTITION BY lane ORDER BY seq) END AS place
+            FROM ranked
+         ), numbered AS MATERIALIZED (
+            SELECT hash, seq, nextval({sequence}) AS new_seq FROM (SELECT * FROM placed WHERE place >= first_added ORDER BY place, seq) p
+         ), added AS (
+            SELECT new_seq, t.name, e.* FROM numbered JOIN {TABLE} e USING (hash)
+            LEFT JOIN {types} t ON t.name = {TYPE_NAME} AND t.set_aside > 0
+                AND (t.name <> ALL ((SELECT {wanted}())::text[]) OR EXISTS (SELECT FROM {aside} a WHERE a.name = t.name AND a.lane = e.lane))
+         ), overtaken AS (
+            DELETE FROM {table} WHERE seq IN (SELECT seq FROM {table} WHERE seq IN (SELECT seq FROM numbered) FOR UPDATE SKIP LOCKED)
+            RETURNING *
+         ), renumbered AS (
+            UPDATE {aside} a SET seq = n.new_seq FROM numbered n WHERE a.seq = n.seq
+         ), added_aside AS (
+            INSERT INTO {aside} (name, seq, {EVENT_COLUMNS}) SELECT name, new_seq, {EVENT_COLUMNS} FROM added WHERE name IS NOT NULL
+         )
+         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error) OVERRIDING SYSTEM VALUE
+         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL FROM added WHERE name IS NULL
+         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error FROM overtaken JOIN numbered USING (seq)
+         ORDER BY 1"
+    )
+}
