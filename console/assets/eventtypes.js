@@ -32,7 +32,7 @@ export function handlerTable() {
     { title: "Event type", node: typeName },
     { title: "Handled by", text: handlers },
     { title: "Set aside", text: ({ services }) => counts(services, "setAside") },
-    { title: "Ignored", text: ({ services }) => counts(services, "ignored") },
+    { title: "Ignored", class: "optional", text: ({ services }) => counts(services, "ignored") },
   ], { key: (row) => row.name, label: "Event types" });
 }
 

@@ -64,7 +64,7 @@ function consumer(event, one, { allowEventActions }) {
   return h("div", {}, tag(...(outcomes[one.outcome] ?? [one.state, tones[one.state] ?? "warn"])),
     h("span", {}, `${one.kind.replace("-", " ")} `, one.state === "delivered" ? one.name : link(one.name, isSubscription ? one.kind : "group", one.name)),
     one.detail && h("span", { class: "soft" }, one.detail),
-    mayRedeliver && button("Redeliver", () => openRedeliverForm(event, one), "quiet"));
+    mayRedeliver && button("Redeliver", () => openRedeliverForm(event, one), "redeliver"));
 }
 
 function openRedeliverForm(event, { name, outcome }) {

@@ -96,7 +96,7 @@ def fan_out(program, worker_folder, rounds):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=os.path.abspath)
-    parser.add_argument("--worker-folder", default=WORKER_FOLDER, help="the folder of events.py, for an earlier release")
+    parser.add_argument("--worker-folder", default=WORKER_FOLDER, help="the folder of an earlier events.py")
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
     print_comparison(fan_out(arguments.pillion, arguments.worker_folder, arguments.rounds))

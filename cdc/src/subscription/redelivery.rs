@@ -17,14 +17,16 @@ use super::error::{Result, SubscriptionError};
 use super::expiry::{ExpiredTopic, expired_topics};
 use super::offsets::list_topics;
 use super::position::Log;
-use super::redelivery_sql::{counting, delete_needless, insertion, lock_waiting, mark_histories, mark_waiting};
+use super::redelivery_sql::{
+    counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting,
+};
 use super::schema::{self, SEQUENCE};
 use super::staging::{self, Staging, TABLE};
 use super::{store, topics};
 use crate::postgres::quoting::literal;
 
-/// The time for which the transaction waits for a person's confirmation.
-const CONFIRMATION_TIME: &str = "10min";
+/// The time for which the transaction waits for a person's confirmation. It holds back vacuum and new slots meanwhile.
+const CONFIRMATION_TIME: &str = "3min";
 
 /// The events to deliver again. An event must meet every condition that is set, with any value of a list.
 #[derive(Debug, Clone, Default)]
@@ -103,8 +105,8 @@ pub struct Redelivery<'a> {
 pub struct Redelivered {
     /// The number of events that were added.
     pub count: u64,
-    /// Whether a handler has kept an event of the chosen keys for so long that it could not be put in order.
-    pub was_held: bool,
+    /// Up to 100 chosen keys whose handlers were so slow that their events may be out of order.
+    pub held_keys: Vec<String>,
 }
 
 impl Choice {
@@ -152,7 +154,7 @@ impl<'a> Redelivery<'a> {
         Ok(Self { database, client, choice, ends, plan: Plan { types, expired, missing_ids, unreadable } })
     }
 
-    /// Adds the events. It must be called within ten minutes.
+    /// Adds the events. It must be called within three minutes.
     ///
     /// # Errors
     /// If the database cannot be used. Nothing has changed then, unless the connection was lost during the commit.
@@ -175,6 +177,7 @@ impl<'a> Redelivery<'a> {
         let sequence = literal(&database.name(SEQUENCE));
         let statements = [
             format!("SELECT {}", schema::lock(&database.config.table)),
+            delete_outdated(database),
             mark_histories(database, choice.is_ignored, choice.is_discarded),
             lock_waiting(database),
             mark_waiting(database, "still-waiting"),
@@ -190,7 +193,7 @@ impl<'a> Redelivery<'a> {
             format!("SELECT {recount}(ARRAY(SELECT name FROM {} WHERE set_aside > 0))", database.name("_types")),
             format!("SELECT pg_notify({}, '')", literal(&database.config.table.name)),
             format!(
-                "SELECT json_build_object('count', count(*), 'was_held', current_setting('pillion.was_held', true) = 'on' IS TRUE)
+                "SELECT json_build_object('count', count(*), 'held_keys', current_setting('pillion.held_keys')::json)
                  FROM {TABLE}"
             ),
             "COMMIT".to_owned(),

@@ -24,6 +24,16 @@ pub(super) fn mark_histories(database: &Database<'_>, is_ignored: bool, is_disca
     )
 }
 
+/// Deletes the records that another command has acted on since they were counted: those that it has redelivered, and
+/// those that it has discarded while they were waiting.
+pub(super) fn delete_outdated(database: &Database<'_>) -> String {
+    let skipped = format!("SELECT FROM {} s WHERE {}", database.name("_skipped"), staging::is_skipped(database));
+    format!(
+        "DELETE FROM {TABLE} c WHERE history IN ('ignored', 'discarded') AND NOT EXISTS ({skipped});
+         DELETE FROM {TABLE} c WHERE (is_newer OR history = 'waiting') AND EXISTS ({skipped})"
+    )
+}
+
 /// Gives this history to the records whose events are waiting.
 pub(super) fn mark_waiting(database: &Database<'_>, history: &str) -> String {
     let tables = staging::waiting_tables(database);
@@ -62,16 +72,18 @@ pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
 
 /// Waits briefly for the running handlers of the records' keys, and keeps further ones from starting. The newest events
 /// are locked first, or a worker could always be one event ahead.
+/// The setting `pillion.held_keys` gets a JSON array with some of the keys whose handlers did not finish.
 pub(super) fn lock_waiting(database: &Database<'_>) -> String {
     let rows =
-        format!("FROM {} WHERE lane IN (SELECT lane FROM {TABLE}) ORDER BY seq DESC FOR UPDATE", database.name(""));
+        format!("seq, left(key, 200) AS key FROM {} WHERE lane IN (SELECT lane FROM {TABLE})", database.name(""));
     do_block(&format!(
         "BEGIN
-            PERFORM set_config('lock_timeout', '5s', true);
-            PERFORM {rows};
+            PERFORM set_config('lock_timeout', '5s', true), set_config('pillion.held_keys', '[]', true);
+            PERFORM {rows} ORDER BY seq DESC FOR UPDATE;
          EXCEPTION WHEN lock_not_available THEN
-            PERFORM set_config('pillion.was_held', 'on', true);
-            PERFORM {rows} SKIP LOCKED;
+            PERFORM set_config('pillion.held_keys', to_json(ARRAY(SELECT key FROM (
+                SELECT {rows} EXCEPT SELECT * FROM (SELECT {rows} ORDER BY seq DESC FOR UPDATE SKIP LOCKED) free) held
+                WHERE key IS NOT NULL LIMIT 100))::text, true);
          END"
     ))
 }

@@ -24,7 +24,7 @@ pub struct EventTypes {
     pub all: Vec<EventType>,
     /// Whether events without a handler are being set aside. That needs running workers, none of which takes every type.
     pub is_sorting: bool,
-    /// Whether a worker takes every type, although another has requested types within the last day.
+    /// Whether a worker has just taken events of every type, although another has requested types within the last day.
     pub has_mixed_workers: bool,
 }
 
@@ -125,6 +125,7 @@ impl EventTypes {
         let query = format!(
             "SELECT json_build_object('is_sorting', {wanted}() IS NOT NULL,
                 'has_mixed_workers', EXISTS (SELECT FROM {workers}, {take_time} WHERE requested_at > now() - interval '1 day'
+                    AND to_timestamp(last_value) > now() - interval '30 seconds'
                     AND to_timestamp(last_value) >= requested_at - interval '15 seconds'),
                 'all', ARRAY(
                 SELECT json_build_object('name', name, 'setAside', set_aside, 'ignored', greatest(ignored, 0),

@@ -90,6 +90,7 @@ async fn a_redelivered_event_waits_for_the_one_of_its_key_that_is_being_handled(
 
     let plan = scene.command("redeliver billing --key a --yes --json").json().await?;
     let counts = json!({ "name": "Placed", "events": 1, "handledBefore": 1, "taken": 1, "discarded": 0, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
+    assert_eq!(plan["heldKeys"], json!(["a"]));
     assert_eq!((&plan["types"], &plan["redelivered"]), (&json!([counts]), &json!(1)));
     assert_eq!(scene.handle(ALL).await?, "");
     worker.batch_execute("COMMIT").await?;
@@ -125,6 +126,31 @@ async fn a_key_ends_with_its_newest_event_although_workers_continue_during_a_red
 
     assert!(command.ended().await?.success(), "{}", command.log());
     assert_eq!(scene.handle(ALL).await?, "a1 a2 a3 a4");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redelivery_respects_what_other_commands_do_after_its_count() -> Result<()> {
+    let scene = Scene::start().await?;
+    let mut running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Placed a2#2:Placed b1#3:Placed").await?;
+    scene.until_received("a1 a2 b1").await?;
+    running.terminate().await?;
+    scene.database.batch_execute("SELECT received_events_take()").await?;
+    scene.command("discard billing --seq 3").succeed().await?;
+
+    // The command has counted the events, and waits to stop the deliveries.
+    let blocker = scene.postgres.connect().await?;
+    blocker.batch_execute("BEGIN; SELECT FROM received_events_owner FOR UPDATE").await?;
+    let mut command = scene.command("redeliver billing --all --yes").spawn()?;
+    scene.until("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'transactionid'", "1").await?;
+    // Another redelivery of b1 leaves this trace once a worker has handled the event.
+    scene.database.batch_execute("DELETE FROM received_events_skipped").await?;
+    scene.command("discard billing --seq 2").succeed().await?;
+    blocker.batch_execute("COMMIT").await?;
+
+    assert!(command.ended().await?.success(), "{}", command.log());
+    assert_eq!(scene.handle(ALL).await?, "a1");
     Ok(())
 }
 

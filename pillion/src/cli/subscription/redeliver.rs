@@ -106,13 +106,19 @@ impl Redeliver {
         if self.common.json {
             document["subscription"] = json!(self.name);
             document["redelivered"] = json!(outcome.as_ref().ok().filter(|_| !self.dry_run).map(|done| done.count));
+            document["heldKeys"] = json!(outcome.as_ref().ok().map(|done| &done.held_keys));
             write_json(&mut io::stdout().lock(), &document)?;
         } else if let (Ok(Redelivered { count, .. }), false) = (&outcome, self.dry_run) {
             writeln!(io::stdout(), "Redelivered {} to {}.", counted(count, "event"), self.name)?;
         }
-        if outcome?.was_held {
-            let note = "A slow handler was working on an event of these keys, so that event may be handled before earlier ones.";
-            writeln!(io::stderr(), "{note}")?;
+        let held_keys = outcome?.held_keys;
+        if !held_keys.is_empty() {
+            writeln!(
+                io::stderr(),
+                "Slow handlers were working on these keys, so each may end with an older event: {}. When they have \
+                 finished, run the command again with --key for each of them.",
+                escaped(&held_keys.join(", "))
+            )?;
         }
         Ok(())
     }
