@@ -16,6 +16,7 @@ from measuring import print_comparison
 
 EVENTS_PER_SECOND, SECONDS = 50, 10
 SIZES = [2, 10]
+POSTGRES = ["max_connections=200", "max_replication_slots=20", "max_wal_senders=20", "autovacuum=off"]
 WORKER_FOLDER = Path(__file__).resolve().parents[2] / "examples/sql-saga"
 WORKER = """
 import sys
@@ -29,7 +30,7 @@ SEND = """INSERT INTO pillion.outbox (aggregatetype, aggregateid, type, payload)
 
 def start_project(servers, size, worker_folder):
     """Returns the URLs of the services' databases, which share a server."""
-    postgres = Postgres(servers.directory("postgres"), ["max_connections=200", "autovacuum=off"])
+    postgres = Postgres(servers.directory("postgres"), POSTGRES)
     servers.callback(postgres.stop)
     servers.callback(postgres.program.process.send_signal, signal.SIGINT)
     urls = {f"s{number}": f"{postgres.url.rsplit('/', 1)[0]}/s{number}" for number in range(size)}
