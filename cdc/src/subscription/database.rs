@@ -138,10 +138,13 @@ impl<'a> Database<'a> {
             return Ok(());
         }
         let SubscriptionConfig { name, table, .. } = self.config;
-        let command = if table.schema == PROJECT_SCHEMA { "setup" } else { "subscription init" };
+        let command = match table.schema.as_str() {
+            PROJECT_SCHEMA => format!("`pillion setup {name} --apply`"),
+            _ => format!("`pillion subscription init {name} --apply`"),
+        };
         Err(Fatal(format!(
-            "an earlier release has installed the functions of {table}. Run `pillion {command} {name} --apply` with an \
-             administrator's database URL first"
+            "an earlier release has installed the functions of {table}. Run {command} with an administrator's \
+             database URL first"
         )))
     }
 

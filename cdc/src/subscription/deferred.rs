@@ -7,7 +7,7 @@ use bytes::Bytes;
 use pillion_client::{ConsumedRecord, Header};
 
 use super::batch::{record_bytes, type_name};
-use super::types::EventTypes;
+use super::event_types::EventTypes;
 
 /// The memory of a record in addition to its contents.
 const RECORD_OVERHEAD_BYTES: usize = size_of::<(usize, ConsumedRecord)>();
@@ -60,7 +60,7 @@ fn detached(record: &ConsumedRecord) -> ConsumedRecord {
 mod tests {
     use pillion_wire::records::TimestampType;
 
-    use super::super::types::{EventType, TypeState};
+    use super::super::event_types::{EventType, TypeState};
     use super::*;
 
     fn record(event_type: &'static str) -> ConsumedRecord {

@@ -13,10 +13,10 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::deferred::Deferred;
 use super::error::{Result, SubscriptionError};
+use super::event_types::EventTypes;
 use super::position::{Log, Position, Start};
 use super::reader::{Reader, batch_bytes};
 use super::store::Store;
-use super::types::EventTypes;
 
 /// After an error it must be dropped, because its positions may differ from the stored ones.
 pub(super) struct Delivery<'a> {

@@ -10,12 +10,12 @@ use tokio::time::{Instant, sleep};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::event_types::EventTypes;
 use super::handlers::Rollbacks;
 use super::queue::Queue;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
 use super::status::{SubscriptionSnapshot, SubscriptionStatus};
 use super::trend::{Sample, Trend};
-use super::types::EventTypes;
 use super::{schema, staging};
 use crate::postgres::quoting::literal;
 

@@ -7,8 +7,8 @@ use std::time::Instant;
 use parking_lot::Mutex;
 
 use super::deletions::Deletions;
+use super::event_types::EventTypes;
 use super::queue::Queue;
-use super::types::EventTypes;
 
 /// The activity of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

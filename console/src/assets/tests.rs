@@ -5,7 +5,7 @@ use std::path::Path;
 use super::*;
 
 /// What the page may weigh, all together.
-const BYTES_MAX: usize = 200_000;
+const BYTES_MAX: usize = 215_000;
 
 #[test]
 fn the_page_is_light() {

@@ -1,11 +1,11 @@
 //! `pillion subscription`: sets up and operates the delivery of topics into a PostgreSQL table.
 
+mod event_types;
 mod events;
 mod init;
 mod redeliver;
 mod reset;
 mod status;
-mod types;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
@@ -16,7 +16,6 @@ use super::process::{self, Kind};
 use crate::config::{self, Layers};
 
 pub(super) use status::Inspection;
-pub(super) use types::shown_name as shown_type_name;
 
 /// Set up and operate the delivery of topics into a PostgreSQL table
 #[derive(Debug, Args)]
@@ -41,7 +40,7 @@ enum Command {
     Failing(events::Failing),
     Retry(events::Retry),
     Discard(events::Discard),
-    Ignore(types::Ignore),
+    Ignore(event_types::Ignore),
     Redeliver(redeliver::Redeliver),
     #[command(alias = "reset-offsets")]
     Reset(reset::Reset),

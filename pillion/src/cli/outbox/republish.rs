@@ -74,7 +74,9 @@ impl Republish {
                 true => writeln!(std::io::stdout(), "{}", document(&plan, &done, self.dry_run))?,
                 false => write_done(&done)?,
             }
-            self.note_subscriptions(done.topics.keys(), "--since TIME")?;
+            self.note_subscriptions(done.topics.keys(), |name| {
+                format!("`pillion subscription redeliver {name} --since TIME`")
+            })?;
             match done.left_out.len() {
                 0 => Ok(()),
                 count => bail!("{count} rows were skipped"),
@@ -126,11 +128,16 @@ impl Republish {
             (false, false) => format!("published {id} to {topic}"),
         };
         writeln!(std::io::stdout(), "{line}")?;
-        self.note_subscriptions([&topic], &format!("--id {}", shell_word(id).unwrap_or_else(|| "ID".to_owned())))
+        let id = shell_word(id).unwrap_or_else(|| "ID".to_owned());
+        self.note_subscriptions([&topic], |name| format!("`pillion subscription redeliver {name} --id {id}`"))
     }
 
-    /// Says so if subscriptions skip the events of these topics that they have received before.
-    fn note_subscriptions<'a>(&self, topics: impl IntoIterator<Item = &'a String>, choice: &str) -> Result<()> {
+    /// Says so if subscriptions skip the events of these topics that they have received before. `command` redelivers them to one.
+    fn note_subscriptions<'a>(
+        &self,
+        topics: impl IntoIterator<Item = &'a String>,
+        command: impl Fn(&str) -> String,
+    ) -> Result<()> {
         let topics = Vec::from_iter(topics);
         let is_skipping = |config: &SubscriptionConfig| {
             config.skips_repeats() && topics.iter().any(|topic| config.topic_filter()(topic))
@@ -145,7 +152,8 @@ impl Republish {
         };
         let note = commands::with_files(&format!(
             "A subscription skips the events that it has received before. To have its service handle them again, run \
-             `pillion subscription redeliver {name} {choice}`."
+             {}.",
+            command(name)
         ));
         if self.json { Ok(writeln!(std::io::stderr(), "{note}")?) } else { Ok(writeln!(std::io::stdout(), "{note}")?) }
     }

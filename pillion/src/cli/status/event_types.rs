@@ -6,7 +6,6 @@ use std::io::{self, Write};
 use pillion_cdc::internal::subscription::{EventType, TypeState};
 use pillion_console::internal::Subscription;
 
-use crate::cli::subscription::shown_type_name;
 use crate::cli::text::Table;
 
 const ROWS_MAX: usize = 40;
@@ -17,7 +16,7 @@ pub(super) fn write(out: &mut impl Write, subscriptions: &[Subscription]) -> io:
     let mut by_name: BTreeMap<&str, Vec<(&str, &EventType)>> = BTreeMap::new();
     for subscription in subscriptions {
         for event_type in &subscription.types {
-            by_name.entry(shown_type_name(event_type)).or_default().push((&subscription.name, event_type));
+            by_name.entry(event_type.shown_name()).or_default().push((&subscription.name, event_type));
         }
     }
     if by_name.is_empty() {

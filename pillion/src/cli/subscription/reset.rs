@@ -95,7 +95,7 @@ impl Reset {
             writeln!(
                 stdout,
                 "\nevents that were delivered within deduplicate.retention.ms are skipped, unless you add --forget-ids. \
-                 `pillion subscription redeliver` repeats only the events that you choose"
+                 To repeat only chosen events, see `pillion subscription redeliver --help`"
             )?;
         }
         Ok(write_expired(&mut stdout, &expired)?)

@@ -10,7 +10,8 @@ use pillion_cdc::internal::subscription::{
 };
 use serde_json::{Value, json};
 
-use super::{CommonFlags, types};
+use super::CommonFlags;
+use super::event_types::{advice, write as write_types};
 use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::status::condition;
 use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
@@ -69,7 +70,7 @@ impl Status {
                 )?;
                 let rows = findings.iter().map(|(check, verdict, text)| row([&verdict.to_string(), check, text]));
                 write_columns(&mut stdout, &rows.collect::<Vec<_>>())?;
-                types::write(&mut stdout, &inspection.types.all)?;
+                write_types(&mut stdout, &inspection.types.all)?;
             }
             documents.push(inspection.document());
         }
@@ -156,10 +157,7 @@ impl Inspection {
         let limit = self.types.at_limit(*pending_max).map(|full| {
             format!("delivery waits, because {} events of the type {:?} are set aside", full.set_aside, full.name)
         });
-        limit
-            .into_iter()
-            .chain(self.types.all.iter().filter_map(|event_type| types::advice(name, event_type)))
-            .collect()
+        limit.into_iter().chain(self.types.all.iter().filter_map(|event_type| advice(name, event_type))).collect()
     }
 
     fn document(&self) -> Value {

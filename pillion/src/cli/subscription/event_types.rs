@@ -49,11 +49,6 @@ impl Ignore {
     }
 }
 
-/// The name to show for a type.
-pub(in crate::cli) fn shown_name(event_type: &EventType) -> &str {
-    if event_type.name.is_empty() { "(other types)" } else { &event_type.name }
-}
-
 pub(super) fn write(out: &mut impl Write, types: &[EventType]) -> io::Result<()> {
     if types.is_empty() {
         return Ok(());
@@ -61,7 +56,7 @@ pub(super) fn write(out: &mut impl Write, types: &[EventType]) -> io::Result<()>
     let mut table = Table::new(["TYPE", "STATE", ">SET ASIDE", ">IGNORED"]);
     for event_type in types {
         let [set_aside, ignored] = [event_type.set_aside, event_type.ignored].map(|count| count.to_string());
-        table.push([shown_name(event_type).to_owned(), event_type.state.text().to_owned(), set_aside, ignored]);
+        table.push([event_type.shown_name().to_owned(), event_type.state.text().to_owned(), set_aside, ignored]);
     }
     writeln!(out)?;
     table.write(out)

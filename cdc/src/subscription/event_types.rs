@@ -74,6 +74,11 @@ impl TypeState {
 }
 
 impl EventType {
+    /// The name to show to a person.
+    pub fn shown_name(&self) -> &str {
+        if self.name.is_empty() { "(other types)" } else { &self.name }
+    }
+
     /// Whether the service has or had a handler for it, and has not given that up.
     pub fn is_expected(&self) -> bool {
         matches!(self.state, TypeState::Handled | TypeState::HandlerMissing)
