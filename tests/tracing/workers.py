@@ -128,14 +128,15 @@ def check_silence(console, expected_traces):
     expect(
         "spans besides the handler's", [name for name in before[last] if "INSERT" not in name], ["process OrderPlaced"]
     )
-    wait_for("the worker to discard its own events", lambda: not sql("TABLE pillion.received_events"))
+    wait_for("the worker's own events to be set aside", lambda: not sql("TABLE pillion.received_events"))
     expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
 
 
 def check_untyped_event(pillion):
     script = 'exec "$0" produce outbox.event.order --bootstrap "$KAFKA_BOOTSTRAP_SERVERS"'
     run([*WITH_VARIABLES, "sh", "-c", script, pillion], text="{}\n")
-    wait_for("an untyped event to fail", lambda: "has no type" in sql("SELECT error FROM pillion.received_events"))
+    names = "SELECT name FROM pillion.received_events_aside WHERE type IS NULL"
+    wait_for("an untyped event to be set aside under its topic", lambda: sql(names) == "outbox.event.order")
 
 
 def check(pillion, name, folder):
