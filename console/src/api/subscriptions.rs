@@ -114,11 +114,11 @@ pub(super) async fn redeliver(
         return Err(ApiError::missing("the record has expired, cannot be read, or has not been delivered yet"));
     };
     let has_handler = counts.without_handler == 0;
-    let count = Box::pin(redelivery.execute()).await.map_err(|error| ApiError::upstream(&error))?.count;
-    if count > 0 {
+    let done = Box::pin(redelivery.execute()).await.map_err(|error| ApiError::upstream(&error))?;
+    if done.count > 0 {
         tracing::warn!(subscription = name, topic, partition, offset, "redelivered an event from the console");
     }
-    Ok(Json(json!({ "count": count, "hasHandler": has_handler })))
+    Ok(Json(json!({ "count": done.count, "hasHandler": has_handler, "wasHeld": !done.held_keys.is_empty() })))
 }
 
 /// The subscriptions that the viewer may see.

@@ -183,7 +183,7 @@ async fn the_timeline_tells_the_outcomes_apart_and_redelivers_one_event() -> Res
     let scene = Scene::start().await?;
     let console = HeldPort::any()?;
     let _running = scene.subscribe_with_console(&console)?;
-    scene.command("ignore billing --type Viewed").succeed().await?;
+    assert!(scene.command("ignore billing --type Viewed").succeed().await?.contains("New events still wait"));
     scene.produce("a1#1:Placed a2#2:Viewed a3#3:Refunded a4#4:Placed a5:Refunded a6#6:Placed a7#7:Placed").await?;
     scene.until_received("a1 a2 a3 a4 a5 a6 a7").await?;
     scene.request("Placed").await?;
@@ -224,9 +224,9 @@ async fn the_timeline_tells_the_outcomes_apart_and_redelivers_one_event() -> Res
             )
         }
     };
-    assert_eq!(redeliver(3).await?, json!({ "count": 1, "hasHandler": true }));
-    assert_eq!(redeliver(3).await?, json!({ "count": 0, "hasHandler": true }));
-    assert_eq!(redeliver(1).await?, json!({ "count": 0, "hasHandler": false }));
+    assert_eq!(redeliver(3).await?, json!({ "count": 1, "hasHandler": true, "wasHeld": false }));
+    assert_eq!(redeliver(3).await?, json!({ "count": 0, "hasHandler": true, "wasHeld": false }));
+    assert_eq!(redeliver(1).await?, json!({ "count": 0, "hasHandler": false, "wasHeld": false }));
     assert!(redeliver(99).await?["error"].is_string());
     assert_eq!(scene.handle("Placed").await?, "a4 a7");
     assert_eq!(outcomes().await?.split(' ').nth(3), Some("passed/handled"));

@@ -46,6 +46,8 @@ async fn only_the_chosen_events_are_handled_again() -> Result<()> {
         assert!(printed.contains(&format!("a second time: {} events", expected.split(' ').count())), "{printed}");
         assert_eq!(scene.handle(ALL).await?, expected, "{flags}");
     }
+    assert!(scene.command("redeliver billing --id 2 --id 9 --yes").fail().await?.contains("could not be found"));
+    assert_eq!(scene.handle(ALL).await?, "b1");
     assert_eq!(words(&scene.database, state).await?, before);
 
     for (flags, expected) in

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pillion_cdc::internal::subscription::{EventType, TypeState, event_types, ignore};
+use pillion_cdc::internal::subscription::{EventType, EventTypes, TypeState, event_types, ignore};
 use pillion_console::internal::problems::commands;
 use serde_json::json;
 
@@ -33,7 +33,7 @@ impl Ignore {
     pub(super) async fn execute(self) -> Result<()> {
         ensure!(self.types.iter().all(|name| (1..=255).contains(&name.len())), "--type needs 1 to 255 bytes");
         let config = self.common.one(&self.name)?;
-        let known = event_types(&config).await?.all;
+        let EventTypes { all: known, is_sorting, .. } = event_types(&config).await?;
         let deleted = ignore(&config, &self.types).await?;
 
         let mut stdout = io::stdout().lock();
@@ -42,6 +42,12 @@ impl Ignore {
         }
         let names = escaped(&self.types.join(", "));
         writeln!(stdout, "{} now ignores {names}. Deleted {}.", self.name, counted(deleted, "waiting event"))?;
+        if !is_sorting {
+            writeln!(
+                stdout,
+                "New events still wait until a worker requests its types, and no worker takes every type."
+            )?;
+        }
         for name in self.types.iter().filter(|name| deleted == 0 && known.iter().all(|known| known.name != **name)) {
             writeln!(stdout, "No event of the type {} has arrived yet. Check its spelling.", escaped(name))?;
         }

@@ -84,6 +84,7 @@ impl Redeliver {
         let mut document = json!(redelivery.plan);
         let found: u64 = redelivery.plan.types.iter().map(|counts| counts.events).sum();
         let is_waiting = redelivery.plan.types.iter().any(|counts| counts.waiting > 0);
+        let missing_ids = redelivery.plan.missing_ids.len();
         let is_asking = !self.yes && !self.dry_run && io::stdin().is_terminal();
         if !self.common.json {
             write_plan(&mut io::stdout().lock(), &redelivery.plan)?;
@@ -120,6 +121,7 @@ impl Redeliver {
                 escaped(&held_keys.join(", "))
             )?;
         }
+        ensure!(self.dry_run || missing_ids == 0, "{} could not be found", counted(missing_ids, "named event"));
         Ok(())
     }
 
