@@ -281,10 +281,11 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(cargo-debug) test --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-workers: ## Run the example workers for Python, Django, Node.js, Go and Java, and check their spans; fetches their libraries; ONLY=go
+test-workers: ## Run one list of cases against the workers for Python, Django, Node.js, Go and Java; fetches their libraries; ONLY=go
 	$(build-debug)
 	$(cargo-debug) test --test subscriptions -- --ignored workers::the_$(ONLY)
 	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)
+	python3 -B tests/workers/sending.py $(BUILD)/debug/pillion $(ONLY)
 
 test-migration-tools: ## Fetch Django, Alembic, Flyway, drizzle-kit, Sequelize and Prisma, and run each on a generated project; ONLY=flyway, PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
@@ -315,7 +316,7 @@ test-kubernetes: ## Run the manifests and the chart through rollouts and full an
 	python3 tests/kubernetes/run.py $(ONLY)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-fan-out bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
+.PHONY: build-bench bench bench-fan-out bench-workers bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -362,6 +363,10 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
+
+bench-workers: ## Measure each worker's events per second beside Graphile Worker and a bare DELETE loop; ROUNDS=3, ONLY="node go", PILLION=program
+	@test -n "$(PILLION)" || $(build-debug)
+	@BENCHMARK=workers.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--languages $(ONLY))
 
 bench-fan-out: ## Measure what an event costs PostgreSQL with ten services and with two, if one handles it; ROUNDS=3, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion

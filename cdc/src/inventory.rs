@@ -137,6 +137,26 @@ impl Table {
     }
 }
 
+/// An outbox that two connectors of one database both publish to the same topics.
+pub fn outbox_of_both<'a>(one: &'a ConnectorConfig, other: &'a ConnectorConfig) -> Option<&'a TableName> {
+    let route = |config: &'a ConnectorConfig| {
+        (
+            &config.bootstrap_servers,
+            &config.router.route_by,
+            &config.router.topic_regex,
+            &config.router.topic_replacement,
+        )
+    };
+    if one.capture.is_enabled() || other.capture.is_enabled() || route(one) != route(other) {
+        return None;
+    }
+    let named_by = |config: &'a ConnectorConfig, reader: &ConnectorConfig| {
+        let selector = Selector::new(&reader.tables);
+        config.tables.iter().find(|table| reader.tables.contains(table) || selector.matches(table))
+    };
+    named_by(one, other).or_else(|| named_by(other, one))
+}
+
 /// Reads each host of these URLs within ten seconds. It skips one that fails, which the URL's user reports.
 pub async fn inspect(urls: Vec<&PostgresUrl>) -> Vec<Inventory> {
     let mut readings = Vec::new();
@@ -145,8 +165,13 @@ pub async fn inspect(urls: Vec<&PostgresUrl>) -> Vec<Inventory> {
             readings.push(tokio::time::timeout(TIMEOUT, read(name.clone(), host.in_any_role())));
         }
     }
+    merged(join_all(readings).await.into_iter().flatten().flatten())
+}
+
+/// Keeps one reading of each database, with all of its URLs. The primaries come first.
+pub fn merged(readings: impl IntoIterator<Item = Inventory>) -> Vec<Inventory> {
     let mut all: Vec<Inventory> = Vec::new();
-    for found in join_all(readings).await.into_iter().flatten().flatten() {
+    for found in readings {
         match all.iter_mut().find(|known| known.identity == found.identity) {
             Some(known) => known.urls.extend(found.urls),
             None => all.push(found),

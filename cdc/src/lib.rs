@@ -89,10 +89,11 @@ pub mod internal {
     pub use crate::progress::gap::{Gap, GapCause};
     pub use crate::schedule::{Timer, inspect_schedule, timers};
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
-    pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness};
+    pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness, sending_statements};
     pub use crate::setup::split_at_slot;
     pub use crate::status::contexts::{UnreadableContexts, unreadable_contexts};
     pub use crate::status::moved_keys::{MovedKeys, moved_keys};
+    pub use crate::status::published_lsn;
     pub use crate::status::untraced::lacks_trace_context;
     pub use crate::status::{Flow, Obstacle, accepted_gap, dismiss_gap, flow, keyless_table};
     pub use crate::status::{
@@ -142,7 +143,7 @@ pub mod internal {
     /// The rights of a database's owner over pillion's objects.
     pub mod ownership {
         pub use crate::ownership::*;
-        pub use crate::setup::service::PROJECT_SCHEMA;
+        pub use crate::setup::service::{PROJECT_SCHEMA, is_project_schema, is_service_schema, service_schema};
     }
 
     /// Removing the objects of a former connector or subscription from its database.

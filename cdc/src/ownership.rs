@@ -2,12 +2,14 @@
 //!
 //! A dump needs SELECT on every table and sequence. Its restore needs ownership, because it assigns each object's owner.
 
+use std::collections::BTreeSet;
+
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::ALTER_TABLE;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, REPLICA_SET_TABLE, TableName};
-use crate::setup::LOCK;
-use crate::setup::service::{PROJECT_SCHEMA, empty_publication};
+use crate::setup::service::{empty_publication, is_project_schema};
+use crate::setup::{LOCK, sending};
 use crate::subscription::{SubscriptionConfig, function_names, table_names};
 
 const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
@@ -30,8 +32,9 @@ impl Objects {
         for config in connectors {
             for table in config.tables.iter().filter(|table| !config.capture.is_enabled() && !table.is_pattern()) {
                 let list =
-                    if table.schema == PROJECT_SCHEMA { &mut objects.own_tables } else { &mut objects.other_tables };
+                    if is_project_schema(&table.schema) { &mut objects.own_tables } else { &mut objects.other_tables };
                 list.push(table.clone());
+                objects.functions.extend(sending::names(table));
             }
             objects.own_tables.extend(config.kafka.schedule.table.clone());
             objects.publications.push(config.publication.clone());
@@ -49,9 +52,9 @@ impl Objects {
     /// The statements that give the objects to the database's owner where that is possible, and let it read the others.
     pub fn statements(&self) -> Vec<String> {
         let mut sql = Vec::new();
-        if self.own_tables.iter().any(|table| table.schema == PROJECT_SCHEMA) {
-            let schema =
-                format!("SELECT nspname, nspowner FROM pg_namespace WHERE nspname = {}", literal(PROJECT_SCHEMA));
+        let schemas = BTreeSet::from_iter(self.own_tables.iter().map(|table| table.schema.as_str()));
+        for name in schemas.into_iter().filter(|schema| is_project_schema(schema)) {
+            let schema = format!("SELECT nspname, nspowner FROM pg_namespace WHERE nspname = {}", literal(name));
             sql.push(transfer("SCHEMA", &schema));
         }
         let tables = format!(

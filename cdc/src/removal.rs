@@ -2,6 +2,8 @@
 //!
 //! Nothing is dropped with CASCADE, so a view or a foreign key of the service stops the removal.
 
+use std::collections::BTreeSet;
+
 use pillion_trace_context::causes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,8 +18,8 @@ use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
 use crate::progress::SourceName;
-use crate::setup::LOCK;
-use crate::setup::service::PROJECT_SCHEMA;
+use crate::setup::service::is_project_schema;
+use crate::setup::{LOCK, sending};
 use crate::source::polling::identity::identify;
 use crate::subscription::{TABLE_COMMENT, function_names, table_names};
 
@@ -53,6 +55,9 @@ pub struct Plan {
     statements: Vec<String>,
     #[serde(skip)]
     slots: Vec<String>,
+    /// The project's schemas that lose a table. Each is dropped if it is empty afterwards.
+    #[serde(skip)]
+    schemas: BTreeSet<String>,
 }
 
 /// A removal from one database. Nothing is changed before [`Removal::apply`].
@@ -192,12 +197,14 @@ impl Removal {
     /// When a table is locked, or another object depends on it.
     pub async fn apply(&self) -> Result<()> {
         if !self.plan.statements.is_empty() {
-            let empty_schema = do_block(&format!(
-                "BEGIN DROP SCHEMA IF EXISTS {PROJECT_SCHEMA};
-                 EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN NULL; END"
-            ));
+            let empty_schemas = String::from_iter(self.plan.schemas.iter().map(|schema| {
+                do_block(&format!(
+                    "BEGIN DROP SCHEMA IF EXISTS {schema};
+                     EXCEPTION WHEN dependent_objects_still_exist OR insufficient_privilege THEN NULL; END"
+                ))
+            }));
             let drops = self.plan.statements.join("\n");
-            let sql = format!("SELECT pg_advisory_xact_lock({LOCK}); {ALTER_TABLE} {drops} {empty_schema}");
+            let sql = format!("SELECT pg_advisory_xact_lock({LOCK}); {ALTER_TABLE} {drops} {empty_schemas}");
             ask(self.control.client(), &sql).await.map_err(|error| match error.rejection() {
                 // The server's own hint recommends CASCADE.
                 Some(refusal) => RemovalError(format!(
@@ -273,7 +280,11 @@ impl Removal {
                 self.add_rows(&timers.qualified(), "scheduled events that were not sent").await?;
             }
         }
-        if outbox.schema == PROJECT_SCHEMA && outbox.name == "outbox" && table.has_standard_columns {
+        if is_project_schema(&outbox.schema) && outbox.name == "outbox" && table.has_standard_columns {
+            for function in sending::signatures(&outbox) {
+                self.plan.statements.push(format!("DROP FUNCTION IF EXISTS {function};"));
+                self.plan.objects.push(format!("function {}", function.replace('"', "")));
+            }
             self.add_table(&outbox).await?;
             self.add_rows(&outbox, "outbox rows, from which events could be published again").await?;
         } else {
@@ -290,6 +301,7 @@ impl Removal {
         self.require(self.value(&is_owned).await?, &format!("table {table}"))?;
         self.plan.objects.push(format!("table {table}"));
         self.plan.statements.push(format!("DROP TABLE {};", table.quoted()));
+        self.plan.schemas.extend(is_project_schema(&table.schema).then(|| table.schema.clone()));
         Ok(())
     }
 

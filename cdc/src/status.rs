@@ -28,6 +28,7 @@ pub use flow::{Flow, Obstacle, flow};
 pub use gap::{accepted_gap, dismiss_gap};
 pub(crate) use lineage::Lineage;
 pub use schedule::{ScheduleStatus, schedule_status, schedule_tables};
+pub use stream::published_lsn;
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use table_restore::PublishedRow;
 pub use table_restore::RestoreSource;

@@ -4,7 +4,7 @@
 import sys
 import uuid
 
-from events import Database, Event, connect, emit, serve, transaction
+from events import Database, Event, cancel, connect, emit, schedule, serve, transaction
 
 
 def place(customer: str, timeout: str = "10 seconds") -> None:
@@ -13,11 +13,7 @@ def place(customer: str, timeout: str = "10 seconds") -> None:
         db.execute("UPDATE stock SET available = available - 1 WHERE item = 'book'")
         db.execute("INSERT INTO orders (id, customer) VALUES (%s, %s)", [order, customer])
         emit(db, "order", order, "OrderPlaced", {"customer": customer, "amount": 30})
-        db.execute(
-            """INSERT INTO pillion.scheduled_events (aggregatetype, aggregateid, type, deliver_at)
-               VALUES ('payment', %s, 'PaymentTimedOut', now() + %s::interval)""",
-            [order, timeout],
-        )
+        schedule(db, "payment", order, "PaymentTimedOut", {}, timeout)
     print(order)
     # endregion
 
@@ -32,16 +28,18 @@ def finish(db: Database, event: Event) -> None:
     # The payment and the timeout can both arrive. The first one decides.
     if not db.execute("UPDATE orders SET status = %s WHERE id = %s AND status = 'pending'", [status, order]).rowcount:
         return
-    db.execute("DELETE FROM pillion.scheduled_events WHERE type = 'PaymentTimedOut' AND aggregateid = %s", [order])
+    cancel(db, "payment", order, "PaymentTimedOut")
     if status != "confirmed":
         db.execute("UPDATE stock SET available = available + 1 WHERE item = 'book'")
         emit(db, "order", order, "OrderCancelled", {"reason": status})
 
 
+HANDLERS = {event_type: finish for event_type in OUTCOMES}
+
 if __name__ == "__main__":
     match sys.argv[1:]:
         case []:
-            serve("orders", {event_type: finish for event_type in OUTCOMES})
+            serve("orders", HANDLERS)
         case ["place", _] | ["place", _, _]:
             place(*sys.argv[2:])
         case _:

@@ -20,6 +20,8 @@ def refund(db: Database, event: Event) -> None:
         emit(db, "payment", event["key"], "PaymentRefunded", {})
 
 
+HANDLERS = {"OrderPlaced": charge, "OrderCancelled": refund}
+
 if __name__ == "__main__":
-    serve("payments", {"OrderPlaced": charge, "OrderCancelled": refund})
+    serve("payments", HANDLERS)
     # endregion

@@ -1,133 +1,330 @@
-// A worker for Node.js, with node-postgres. Copy this file into each service, and pass your handlers to `serve`.
+// Pillion's worker for Node.js, version 2. `pillion generate worker node` writes this file, so do not edit it.
+// It sends and handles events with node-postgres. worker.d.mts documents its functions and has their types.
 // For traces, start the service with `node --require @opentelemetry/auto-instrumentations-node/register`.
-import { existsSync, realpathSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import pg from "pg";
 
-const SCHEMA = "pillion"; // The schema of the outbox and of the received events.
-const REQUEST_MS = 5000; // The interval at which the worker tells the database which event types it handles.
+const VERSION = 2;
+const SCHEMA = process.env.EVENTS_SCHEMA || "pillion"; // The schema of the service's outbox and received events.
+const HEARTBEAT_MS = 5000;
+const ABANDONED_MAX = 10; // The number of hanging handlers at which a worker ends.
+const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** @typedef {{ seq: string, topic: string } & Record<"id" | "type" | "key" | "payload" | "tracingspancontext", string | null>} Event */
-/** @typedef {(db: pg.Client, event: Event) => Promise<unknown>} Handler Only queries on `db` share the event's transaction. */
+/** @import { Database, Event, Handler, SendOptions, WorkerOptions } from "./worker.mjs" */
+/** @typedef {[seq: string, reason: string, attempt: string]} Failure */
 
 const otel = await import("@opentelemetry/api").catch(() => undefined);
+/** @type {WeakMap<object, string>} The schema of each worker's connection. */
+const schemas = new WeakMap();
 
-/**
- * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits.
- * @param {pg.ClientBase} db
- * @param {string} aggregate
- * @param {string | null} key
- * @param {string} type
- * @param {unknown} payload
- */
-export async function emit(db, aggregate, key, type, payload) {
-  await db.query(
-    `INSERT INTO ${SCHEMA}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-     VALUES (gen_random_uuid(), $1, $2, $3, $4, coalesce($5, nullif(current_setting('pillion.taken_context', true), '')))`,
-    [aggregate, key, type, JSON.stringify(payload), traceContext()],
+/** @type {typeof import("./worker.mjs").emit} */
+export async function emit(db, aggregate, key, type, payload, options) {
+  // This does not call the SQL function `emit`, so that a service keeps sending on the tables of release 0.4.0.
+  await query(
+    db,
+    `INSERT INTO ${quotedSchema(db, options)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+     VALUES (gen_random_uuid(), $1, $2, $3, $4::jsonb, coalesce($5, nullif(current_setting('pillion.taken_context', true), '')))`,
+    [aggregate, key, type, JSON.stringify(payload) ?? null, traceContext()],
   );
 }
 
-/**
- * Handles the events in DATABASE_URL until SIGINT or SIGTERM. Several processes can do so at once.
- * @param {Record<string, Handler>} handlers A function for each event type, or for the topic of events without a type.
- *   Events of other types are set aside until a worker has a handler for them.
- */
-export async function serve(handlers) {
-  if (Object.keys(handlers).length === 0) throw new TypeError("serve needs a plain object, such as { OrderPlaced: handler }");
-  let stopping = false;
-  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => (stopping = true));
-  /** @type {string[][]} This outlasts a lost connection. */
-  const failures = [];
-  const types = Object.keys(handlers);
-  let requestedAt = -Infinity;
-  await untraced(async () => {
-    // While a slow handler occupies the first connection, a second one requests the types.
-    const timer = setInterval(() => {
-      if (performance.now() < requestedAt + 2 * REQUEST_MS || requestedAt === -Infinity) return;
-      requestedAt = performance.now();
-      withConnection((db) => requestTypes(db, types)).catch((error) => console.error(`cannot request the event types: ${error}`));
-    }, REQUEST_MS);
-    while (!stopping) {
+/** @type {typeof import("./worker.mjs").schedule} */
+export async function schedule(db, aggregate, key, type, payload, when, options) {
+  if (typeof when !== "string" && !(when instanceof Date)) throw new TypeError('expected a Date, or a delay such as "15 minutes"');
+  const [at, delay] = typeof when === "string" ? [null, when] : [when.toISOString(), null];
+  await query(
+    db,
+    `SELECT ${quotedSchema(db, options)}.schedule($1, $2::text, $3, $4::jsonb,
+       coalesce($5::text::timestamptz, now() + $6::text::interval), $7)::text`,
+    [aggregate, key, type, JSON.stringify(payload) ?? null, at, delay, traceContext()],
+  );
+}
+
+/** @type {typeof import("./worker.mjs").cancel} */
+export async function cancel(db, aggregate, key, type, options) {
+  const sql = `SELECT ${quotedSchema(db, options)}.cancel($1, $2::text, $3) AS found`;
+  const [row] = await query(db, sql, [aggregate, key, type]);
+  return row.found;
+}
+
+/** @type {typeof import("./worker.mjs").serve} */
+export async function serve(handlers, options) {
+  const worker = new Worker(handlers, options);
+  const stop = () => worker.beginStop();
+  for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, stop);
+  try {
+    await worker.done;
+  } finally {
+    for (const signal of ["SIGINT", "SIGTERM"]) process.off(signal, stop);
+    // A hanging handler may keep the process alive.
+    setTimeout(() => worker.abandoned.size > 0 && process.exit(worker.error ? 1 : undefined), 1000).unref();
+  }
+}
+
+/** @type {typeof import("./worker.mjs").start} */
+export async function start(handlers, options) {
+  const worker = new Worker(handlers, options);
+  await within(HEARTBEAT_MS, worker.ready.promise);
+  const stop = () => {
+    worker.beginStop();
+    return worker.done;
+  };
+  return { stop, done: worker.done };
+}
+
+class Worker {
+  /** @type {Set<Promise<unknown>>} The handlers that still run after their attempt was aborted. */
+  abandoned = new Set();
+  /** @type {Error | undefined} */
+  error;
+  ready = deferred();
+  #stopping = deferred();
+  #isStopping = false;
+  #hasEnded = false;
+  /** @type {Set<(reason: string) => void>} A function that aborts each running attempt. */
+  #running = new Set();
+  /** @type {Set<pg.Client>} */
+  #connections = new Set();
+  /** @type {(() => void)[]} The idle slots. One of them is woken at a time, so that they do not multiply the polls. */
+  #idle = [];
+  #hasMissedWake = false;
+
+  /**
+   * @param {Record<string, Handler>} handlers
+   * @param {WorkerOptions} options
+   */
+  constructor(handlers, { url = process.env.DATABASE_URL, schema = SCHEMA, concurrency = 1, timeLimitMs = 60_000, stopTimeoutMs = 8000 } = {}) {
+    if (Object.keys(handlers).length === 0) throw new TypeError("expected a plain object of handlers, such as { OrderPlaced: handler }");
+    if (!(Number.isInteger(concurrency) && concurrency > 0 && timeLimitMs > 0 && stopTimeoutMs >= 0)) {
+      throw new RangeError("concurrency and timeLimitMs must be positive, and stopTimeoutMs must not be negative");
+    }
+    this.handlers = handlers;
+    this.url = url;
+    this.schema = schema;
+    this.functions = `${quotedSchema(this, { schema })}.received_events`;
+    this.concurrency = concurrency;
+    this.timeLimitMs = timeLimitMs;
+    this.stopTimeoutMs = stopTimeoutMs;
+    this.done = untraced(() => this.#run());
+  }
+
+  beginStop() {
+    this.#isStopping = true;
+    this.#stopping.resolve();
+    for (const wake of this.#idle.splice(0)) wake();
+  }
+
+  async #run() {
+    const heartbeats = this.#keepConnected((db) => this.#sendHeartbeats(db), []);
+    await Promise.race([this.ready.promise, this.#stopping.promise]);
+    // A retry sends no notification, and neither does a pooler pass any on.
+    const polls = setInterval(() => this.#wakeSlot(), 200);
+    const slots = Promise.all([heartbeats, ...Array.from({ length: this.concurrency }, () => this.#runSlot())]);
+
+    await this.#stopping.promise;
+    clearInterval(polls);
+    await within(this.stopTimeoutMs, slots);
+    for (const abort of this.#running) abort("the worker stopped before the handler finished");
+    await within(1000, slots);
+    this.#hasEnded = true;
+    this.#connections.forEach(destroy);
+    if (this.error) throw this.error;
+  }
+
+  /**
+   * After a stop, it connects only to record `failures`.
+   * @param {(db: pg.Client) => Promise<void>} work
+   * @param {Failure[]} failures
+   */
+  async #keepConnected(work, failures) {
+    while (!this.#hasEnded && (!this.#isStopping || failures.length > 0)) {
+      /** @type {pg.Client | undefined} */
+      let db;
       try {
-        await withConnection(async (db) => {
-          for (const message of await requestTypes(db, types)) console.warn(message);
-          requestedAt = performance.now();
-          while (!stopping) {
-            if (!(await handleNext(db, handlers, failures))) await sleep(200);
-            if (performance.now() < requestedAt + REQUEST_MS) continue;
-            await requestTypes(db, types);
-            requestedAt = performance.now();
-          }
-        });
+        db = new pg.Client({ connectionString: this.url, connectionTimeoutMillis: 10_000, keepAlive: true, keepAliveInitialDelayMillis: 15_000 });
+        db.on("error", () => {}); // The next query reports it.
+        schemas.set(db, this.schema);
+        this.#connections.add(db);
+        await db.connect();
+        await work(db);
       } catch (error) {
         const isOutdated = error instanceof pg.DatabaseError && error.code === "42883";
         console.error(`${isOutdated ? "run `pillion setup --apply` to update the SQL functions" : "reconnecting in a second"}: ${error}`);
-        requestedAt = -Infinity;
         await sleep(1000);
       }
+      if (db) {
+        await within(1000, db.end());
+        destroy(db);
+        this.#connections.delete(db);
+      }
     }
-    clearInterval(timer);
+  }
+
+  /**
+   * Keeps the handlers' events from being set aside, and wakes an idle slot when events arrive.
+   * @param {pg.Client} db
+   */
+  async #sendHeartbeats(db) {
+    db.on("notification", () => this.#wakeSlot());
+    // Through a pooler, the process ids differ and LISTEN does not work.
+    const { rows } = await db.query("SELECT pg_backend_pid() AS pid");
+    if (rows[0].pid === Reflect.get(db, "processID")) await db.query("LISTEN received_events");
+    for (let isFirst = true; !this.#isStopping; isFirst = false) {
+      await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
+      const messages = await query(db, `SELECT ${this.functions}_heartbeat($1, $2) AS text`, [Object.keys(this.handlers), VERSION]);
+      await db.query("COMMIT");
+      if (isFirst) messages.forEach((message) => console.warn(message.text));
+      this.ready.resolve();
+      for (let waited = 0; waited < HEARTBEAT_MS && !this.#isStopping; waited += 100) await sleep(100);
+    }
+  }
+
+  #wakeSlot() {
+    // A slot that is polling just now may have missed the events, and must not sleep.
+    this.#hasMissedWake = this.#idle.length === 0;
+    this.#idle.pop()?.();
+  }
+
+  /** Handles one event after another. */
+  #runSlot() {
+    /** @type {Failure[]} This outlasts a lost connection. */
+    const failures = [];
+    return this.#keepConnected(async (db) => {
+      for (let wasIdle = false; ; ) {
+        if (failures.length > 0) {
+          // The rollback has returned the event. This delays its key, while other keys continue.
+          await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
+          await db.query(`SELECT ${this.functions}_abort($1, $2, $3)`, failures[0]);
+          await db.query("COMMIT");
+          failures.pop();
+        }
+        if (this.#isStopping) return;
+
+        this.#hasMissedWake = false;
+        await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
+        const sql = `SELECT *, ${this.functions}_attempt($1)::text AS attempt FROM ${this.functions}_take_types($2)`;
+        const [row] = await query(db, sql, [Math.min(this.timeLimitMs, TIMER_MS_MAX) / 1000, Object.keys(this.handlers)]);
+        if (row) {
+          if (wasIdle && this.#idle.length > 0) this.#wakeSlot();
+          if (!(await this.#attempt(db, row, failures))) return;
+        } else {
+          await db.query("COMMIT");
+          if (!this.#isStopping && !this.#hasMissedWake) await new Promise((resolve) => this.#idle.push(() => resolve(undefined)));
+        }
+        wasIdle = !row;
+      }
+    }, failures);
+  }
+
+  /**
+   * Handles the event that the connection has taken, and commits.
+   * @param {pg.Client} db
+   * @param {Event & { attempt: string }} row
+   * @param {Failure[]} failures
+   * @returns {Promise<boolean>} Whether the connection can be used again.
+   */
+  async #attempt(db, { attempt, ...event }, failures) {
+    const name = event.type || event.topic;
+    const overdue = `the handler exceeded its time limit of ${this.timeLimitMs / 1000} s`;
+    const deadline = performance.now() + this.timeLimitMs;
+    const controller = new AbortController();
+    const aborted = deferred();
+    /** @param {string} reason */
+    const abort = (reason) => {
+      destroy(db); // The transaction can now never commit.
+      aborted.reject(new Error(reason));
+      controller.abort(new Error(reason));
+    };
+    const timer = setTimeout(abort, Math.min(this.timeLimitMs, TIMER_MS_MAX), overdue);
+    this.#running.add(abort);
+
+    const handleAndCommit = async () => {
+      await shareTraceContext(db);
+      await this.handlers[name](db, event, { signal: controller.signal });
+      // A handler that blocks the event loop delays the timer too.
+      if (performance.now() > deadline) throw new Error(overdue);
+      const { command } = await untraced(() => db.query("COMMIT"));
+      if (command !== "COMMIT") throw new Error("the handler ignored an SQL error");
+    };
+    let handling = Promise.resolve();
+    try {
+      await inConsumerSpan(name, event, () => Promise.race([(handling = handleAndCommit()), aborted.promise]));
+      return true;
+    } catch (error) {
+      console.error(`event ${event.seq} failed:`, error);
+      failures.push([event.seq, String(error).replaceAll("\0", ""), attempt]);
+    } finally {
+      clearTimeout(timer);
+      this.#running.delete(abort);
+    }
+    // The failed handler may have left queries running, which must not reach a later transaction.
+    destroy(db);
+    if (controller.signal.aborted) void this.#abandonUnlessEnding(handling);
+    return false;
+  }
+
+  /** @param {Promise<void>} handling */
+  async #abandonUnlessEnding(handling) {
+    this.abandoned.add(handling);
+    await within(200, handling.catch(() => {}).then(() => this.abandoned.delete(handling)));
+    if (this.abandoned.size >= ABANDONED_MAX && !this.#isStopping) {
+      this.error = new Error(`${ABANDONED_MAX} handlers hang. Give their calls the handler's signal or a timeout, and restart`);
+      this.beginStop();
+    }
+  }
+}
+
+/**
+ * Runs a statement in the caller's transaction, and returns its rows.
+ * @param {Database} db
+ * @param {string} sql
+ * @param {unknown[]} values
+ * @returns {Promise<any[]>}
+ */
+async function query(db, sql, values) {
+  const result = await ("$queryRawUnsafe" in db ? db.$queryRawUnsafe(sql, ...values) : db.query(sql, values));
+  return Array.isArray(result) ? result : result?.rows;
+}
+
+/**
+ * Returns the given schema, or else the connection's, or else the default one.
+ * @param {object} db
+ * @param {SendOptions} [options]
+ */
+function quotedSchema(db, options) {
+  const schema = options?.schema ?? schemas.get(db) ?? SCHEMA;
+  if (!/^[\p{L}\p{N}_-]+$/u.test(schema)) throw new TypeError("the name of a schema can have only letters, digits, _ and -");
+  return `"${schema}"`;
+}
+
+/**
+ * Cuts a connection at once, even if a query is running.
+ * @param {pg.Client} db
+ */
+function destroy(db) {
+  db.connection.stream.destroy();
+}
+
+/**
+ * Waits until the promise has settled, or the time has passed.
+ * @param {number} milliseconds
+ * @param {Promise<unknown>} promise
+ * @returns {Promise<void>}
+ */
+function within(milliseconds, promise) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, Math.min(milliseconds, TIMER_MS_MAX));
+    const finish = () => resolve(clearTimeout(timer));
+    promise.then(finish, finish);
   });
 }
 
-/** @param {(db: pg.Client) => Promise<unknown>} work */
-async function withConnection(work) {
-  const db = new pg.Client({ connectionString: process.env.DATABASE_URL, connectionTimeoutMillis: 10_000, keepAlive: true });
-  db.on("error", () => {}); // The next query reports it.
-  try {
-    await db.connect();
-    await work(db);
-  } finally {
-    await db.end();
-  }
-}
-
-/**
- * Keeps the events of these types from being set aside, and returns those that were.
- * @param {pg.Client} db
- * @param {string[]} types
- * @returns {Promise<string[]>} Messages for the log.
- */
-async function requestTypes(db, types) {
-  await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
-  const { rows } = await db.query(`SELECT ${SCHEMA}.received_events_request($1) AS message`, [types]);
-  await db.query("COMMIT");
-  return rows.map((row) => row.message);
-}
-
-/**
- * @param {pg.Client} db
- * @param {Record<string, Handler>} handlers
- * @param {string[][]} failures
- * @returns {Promise<boolean>} Whether an event was ready.
- */
-async function handleNext(db, handlers, failures) {
-  if (failures.length > 0) {
-    await db.query(`SELECT ${SCHEMA}.received_events_fail($1, $2)`, failures[0]);
-    failures.pop();
-  }
-  await db.query("BEGIN ISOLATION LEVEL READ COMMITTED");
-  const [event] = (await db.query(`SELECT * FROM ${SCHEMA}.received_events_take_types($1)`, [Object.keys(handlers)])).rows;
-  if (!event) {
-    await db.query("COMMIT");
-    return false;
-  }
-  const name = event.type || event.topic;
-  try {
-    await inConsumerSpan(name, event, async () => {
-      await shareTraceContext(db);
-      await handlers[name](db, event);
-      const { command } = await untraced(() => db.query("COMMIT"));
-      if (command !== "COMMIT") throw new Error("the handler ignored an SQL error");
-    });
-  } catch (error) {
-    console.error(`event ${event.seq} failed:`, error);
-    failures.push([event.seq, String(error).replaceAll("\0", "")]);
-    await db.query("ROLLBACK");
-  }
-  return true;
+function deferred() {
+  /** @type {{ resolve: () => void, reject: (error: Error) => void }} */
+  const functions = { resolve() {}, reject() {} };
+  /** @type {Promise<void>} */
+  const promise = new Promise((resolve, reject) => Object.assign(functions, { resolve, reject }));
+  return { promise, ...functions };
 }
 
 /**
@@ -176,22 +373,8 @@ function traceContext() {
   return carrier.traceparent ? lines.join("\n") : null;
 }
 
-/**
- * Makes the current span the parent of the events that this transaction sends or schedules without `emit`.
- * Outside a handler, call it after BEGIN.
- * @param {pg.ClientBase} db
- */
+/** @param {Database} db */
 export async function shareTraceContext(db) {
   const lines = traceContext();
-  if (lines) await untraced(() => db.query("SELECT set_config('pillion.taken_context', $1, true)", [lines]));
-}
-
-const program = process.argv[1];
-if (existsSync(program) && realpathSync(program) === fileURLToPath(import.meta.url)) {
-  await serve({
-    async OrderPlaced(db, event) {
-      // Your code goes here.
-      await emit(db, "invoice", event.key, "InvoiceCreated", JSON.parse(event.payload ?? "null"));
-    },
-  });
+  if (lines) await untraced(() => query(db, "SELECT set_config('pillion.taken_context', $1, true)", [lines]));
 }

@@ -1,7 +1,7 @@
 /// <reference lib="esnext.disposable" />
 
 export interface Options {
-  /** Runs `pillion dev`, which adds a PostgreSQL server and publishes its table `outbox`. */
+  /** Runs `pillion dev`, which adds a PostgreSQL server and runs the project in the current folder. */
   postgres?: boolean;
   /** Settings, as `pillion config keys` lists them. */
   settings?: Record<string, string | number | boolean>;
@@ -16,6 +16,17 @@ export interface Broker extends AsyncDisposable {
   bootstrapServers: string;
   /** The URL of the database. It is empty without `postgres`. */
   postgresUrl: string;
+  /** Returns the URL of a service's database. */
+  url(service: string): string;
+  /** Returns the schema of a service's outbox and received events, which differs if services share a database. */
+  schema(service: string): string;
+  /**
+   * Waits until these services, or all of them, have handled every event, including those that handlers send. After
+   * `timeout` milliseconds, 30 seconds by default, it rejects with an unfinished event and its handler's error.
+   */
+  waitUntilHandled(services?: string | string[], options?: { timeout?: number }): Promise<void>;
+  /** Makes the scheduled events with this type and key due, or all of them. Resolves to their number. */
+  makeDue(type?: string, key?: string): Promise<number>;
   /** Returns the end of the broker's log. */
   log(): string;
   /** Stops the broker and deletes its data. Rejects, with the log, if it had failed. */

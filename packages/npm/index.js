@@ -4,6 +4,7 @@
 const { spawn } = require('node:child_process');
 const { randomUUID } = require('node:crypto');
 const fs = require('node:fs');
+const net = require('node:net');
 const os = require('node:os');
 const path = require('node:path');
 const { name, version } = require('./package.json');
@@ -12,7 +13,7 @@ const DEFAULTS = { 'log.durability': 'async', 'log.min.free.bytes': 0, 'ui.liste
 // Other PILLION_* variables could point a test's broker at a real database, replica set or backup.
 const INHERITED = ['PILLION_LOG', 'PILLION_LOG_FORMAT', 'PILLION_POSTGRES_BINARIES'];
 const BROKER_READY = /^(\S+)\n/;
-const POSTGRES_READY = /^(\S+)\n.*?(postgresql:\/\/\S+)\s/s;
+const POSTGRES_READY = /^(\S+)\n.*?(postgresql:\/\/\S+)\s.*?\nTest control ([^\n]+)\n/s;
 const LOG_BYTES = 16 * 1024;
 
 function executable() {
@@ -27,6 +28,7 @@ function executable() {
 
 async function start({ postgres = false, settings = {}, args = [], timeout = 120_000 } = {}) {
   const flags = Object.entries({ ...DEFAULTS, ...settings }).map(([key, value]) => `--set=${key}=${value}`);
+  if (postgres) flags.push('--test-control');
   const command = [executable(), postgres ? 'dev' : 'broker', '--listen=127.0.0.1:0', ...args, ...flags];
   const variables = Object.entries(process.env).filter(([key]) => INHERITED.includes(key) || !key.startsWith('PILLION_'));
   const log = temporaryLog();
@@ -59,7 +61,45 @@ async function start({ postgres = false, settings = {}, args = [], timeout = 120
     if (code !== 0) throw new Error(`pillion exited with code ${code}. Its log:\n${log.read()}`);
   };
   const disposal = Symbol.asyncDispose ?? Symbol.for('Symbol.asyncDispose');
-  return { bootstrapServers: ready[1], postgresUrl: ready[2] ?? '', log: log.read, stop, [disposal]: stop };
+  const services = servicesOf(postgres ? JSON.parse(ready[3]) : undefined, log);
+  return { bootstrapServers: ready[1], postgresUrl: ready[2] ?? '', ...services, log: log.read, stop, [disposal]: stop };
+}
+
+// The functions that reach the services of `pillion dev` through its control port.
+function servicesOf(control, log) {
+  const requireControl = () => {
+    if (!control) throw new Error('this broker has no database. Start it with { postgres: true }');
+    return control;
+  };
+  const address = (service) => {
+    const { services } = requireControl();
+    if (Object.hasOwn(services, service)) return services[service];
+    throw new Error(`there is no service ${service}, only ${Object.keys(services).join(', ')}. Run the tests in the project's folder`);
+  };
+  const request = async (fields, timeout) => {
+    const { port, secret } = requireControl();
+    const socket = net.connect(port, '127.0.0.1').setEncoding('utf8');
+    socket.setTimeout(timeout + 60_000, () => socket.destroy(new Error('the request timed out')));
+    socket.write(`${JSON.stringify({ ...fields, secret })}\n`);
+    let response;
+    try {
+      let text = '';
+      for await (const chunk of socket) text += chunk;
+      response = JSON.parse(text);
+    } catch (cause) {
+      throw new Error(`pillion did not respond. Its log:\n${log.read()}`, { cause });
+    }
+    if (response.error) throw new Error(response.error);
+    return response.result;
+  };
+  return {
+    url: (service) => address(service).url,
+    schema: (service) => address(service).schema,
+    async waitUntilHandled(services = [], { timeout = 30_000 } = {}) {
+      await request({ command: 'wait', services: [services].flat(), timeout: timeout / 1000 }, timeout);
+    },
+    makeDue: (type, key) => request({ command: 'make-due', event_type: type, key: key?.toString() }, 0),
+  };
 }
 
 function readUntil(stream, pattern, timeout) {

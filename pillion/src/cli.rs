@@ -4,6 +4,7 @@
 //! Exit codes: 0 done, 1 failed (the reason is on standard error), 2 the command line itself is wrong.
 
 mod acl;
+mod add;
 mod audit_progress;
 mod backup;
 mod bench;
@@ -46,6 +47,7 @@ mod restore;
 mod run;
 mod security;
 mod security_init;
+mod service_sections;
 mod setup;
 mod spellings;
 mod status;
@@ -97,6 +99,7 @@ pub(crate) struct CommandLine {
 #[command(defer = true)]
 enum Command {
     Init(init::Arguments),
+    Add(add::Arguments),
     Setup(setup::Arguments),
     Remove(remove::Arguments),
     Run(run::Arguments),
@@ -188,6 +191,7 @@ impl CommandLine {
         self.files.announce();
         match self.command {
             Command::Init(arguments) => arguments.execute(),
+            Command::Add(arguments) => arguments.execute(),
             Command::Setup(arguments) => arguments.execute(),
             Command::Remove(arguments) => arguments.execute(),
             Command::Run(arguments) => arguments.execute(),

@@ -2,9 +2,10 @@
 
     tests/packages/run.py PILLION [unittest's arguments]
 
-It needs PostgreSQL with psql and npm, and on Linux dpkg and readelf. The first run downloads pytest.
+It needs PostgreSQL with psql and npm, and on Linux dpkg and readelf. It downloads pytest, psycopg and node-postgres.
 """
 
+import contextlib
 import json
 import os
 import platform
@@ -121,12 +122,32 @@ class Portable(Installation):
         run([*pip, "install", "--no-compile", "--no-index", "--find-links", PYTEST_FILES, PYTEST, package("*.whl")])
         run(["venv/bin/pytest", "-q", "--basetemp=pytest", "fixture_tests.py"], self.environment, seconds=600)
 
+        self.check_saga_in_python(pip)
+
         Path("failing.py").write_text("def test_fails(pillion_broker):\n    assert False\n")
         failed = subprocess.run(["venv/bin/pytest", "failing.py"], capture_output=True, text=True, check=False)
         self.assertRegex(failed.stdout, r"(?s)Captured stdout teardown.*127\.0\.0\.1")
 
         run([*pip, "install", "--no-compile", "--no-index", "--target=target", package("*.whl")])
         self.check_killed_runner(["python3", "-c", PYTHON_RUNNER], {"PYTHONPATH": str(self.home / "target")})
+
+    def check_saga_in_python(self, pip):
+        """Runs the test in docs/testing.md on the tutorial's project."""
+        run([*pip, "install", "--no-compile", "psycopg[binary]"], seconds=600)
+        shutil.copytree(ROOT / "examples/sql-saga", "saga", ignore=shutil.ignore_patterns("events.py"))
+        with contextlib.chdir("saga"):
+            run(["../venv/bin/pillion", "init", "orders", "payments"])
+            run(["../venv/bin/pillion", "generate", "worker", "python"])
+            run(["../venv/bin/python", "-m", "pytest", "-q", "--basetemp=pytest"], self.environment, seconds=600)
+
+    def check_saga_in_node(self, pillion):
+        run(["npm", "install", "--no-audit", "--ignore-scripts", "--cache=npm-cache", "pg@8.23.1"], seconds=600)
+        os.mkdir("saga")
+        with contextlib.chdir("saga"):
+            shutil.copy(HERE / "saga.test.mjs", ".")
+            run([pillion, "init", "orders", "payments", "--one-database"])
+            run([pillion, "generate", "worker", "node"])
+            run(["node", "--test", "saga.test.mjs"], self.environment, seconds=600)
 
     def test_npm_packages(self):
         Path("package.json").write_text("{}")
@@ -140,6 +161,7 @@ class Portable(Installation):
         run([*install, package("pillion-[a-z]*.tgz")])
         self.check_main_job(command)
         run(["node", "--test", "helper.test.mjs"], self.environment, seconds=600)
+        self.check_saga_in_node(command)
         self.check_killed_runner(["node", "-e", NODE_RUNNER])
 
     def test_scoped_npm_package_depends_on_its_platform_package(self):

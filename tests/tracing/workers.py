@@ -6,7 +6,6 @@ Usage: workers.py PILLION [python|django|node|go|java]
 import json
 import os
 import re
-import shutil
 import sys
 import time
 from pathlib import Path
@@ -18,18 +17,12 @@ sys.path.insert(0, str(ROOT / "tests/peers"))
 from harness import Failed, Program, postgres_binaries, run, scratch_folder, wait_for
 
 WORKERS = {
-    "python": "sql-saga/events.py",
-    "django": "workers/handle_events.py",
-    "node": "workers/worker.mjs",
-    "go": "workers/worker.go",
-    "java": "workers/Worker.java",
+    "python": "tests/tests/subscriptions/services/service.py",
+    "django": "tests/tests/subscriptions/services/manage.py",
+    "node": "tests/tests/subscriptions/services/service.mjs",
+    "go": "examples/workers/worker.go",
+    "java": "examples/workers/Worker.java",
 }
-MANAGE = """
-import dj_database_url, django, django.conf, django.core.management, handle_events
-django.conf.settings.configure(DATABASES={"default": dj_database_url.config()})
-django.setup()
-django.core.management.call_command(handle_events.Command())
-"""
 FAULTS = """
 ALTER TABLE pillion.outbox ADD shared text DEFAULT current_setting('pillion.taken_context', true);
 CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'the invoice is refused'; END $$;
@@ -125,9 +118,10 @@ def check_silence(console, expected_traces):
     time.sleep(IDLE_SECONDS)
     expect("the spans after an idle time", exported(), before)
     expect("the worker's traces", set(before), expected_traces | {last})
-    expect(
-        "spans besides the handler's", [name for name in before[last] if "INSERT" not in name], ["process OrderPlaced"]
-    )
+    # The handler's reply is one statement, which some workers' instrumentation exports.
+    statements = [name for name in before[last] if "INSERT" in name or "SELECT" in name]
+    others = [name for name in before[last] if name not in statements[:1]]
+    expect("spans besides the handler's", others, ["process OrderPlaced"])
     wait_for("the worker's own events to be set aside", lambda: not sql("TABLE pillion.received_events"))
     expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
 
@@ -141,11 +135,8 @@ def check_untyped_event(pillion):
 
 def check(pillion, name, folder):
     os.chdir(folder)
-    source = shutil.copy(ROOT / "examples" / WORKERS[name], folder)
-    if name == "django":
-        source = folder / "manage.py"
-        source.write_text(MANAGE)
-    command = run([ROOT / "tests/tests/subscriptions/build_worker.sh", source, "traced"], seconds=1200).splitlines()
+    build = [ROOT / "tests/tests/subscriptions/build_worker.sh", pillion, name, ROOT / WORKERS[name], folder, "traced"]
+    command = run(build, seconds=1200).splitlines()
     run([pillion, "init"])
     dev = [pillion, "dev", "--listen=127.0.0.1:0", "--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]
     with Program("pillion", dev, folder / "pillion.log") as running:

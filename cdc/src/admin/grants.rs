@@ -4,7 +4,7 @@ use crate::catalog::Source;
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{CREATE_REPLICA_SET_TABLE, Control, ControlError, PostgresUrl, REPLICA_SET_TABLE};
-use crate::setup::{LOCK, Setup, init_statements};
+use crate::setup::{LOCK, Setup, init_statements, sending};
 
 /// Creates pillion's role unless a connector's setup has, and lets it connect and use a replica set's table.
 pub fn of_pillion(role: &str, is_arbiter: bool) -> Vec<String> {
@@ -23,11 +23,12 @@ pub fn of_pillion(role: &str, is_arbiter: bool) -> Vec<String> {
 pub fn of_service(config: &ConnectorConfig, role: &str) -> Vec<String> {
     let outboxes = config.tables.iter().filter(|table| !config.capture.is_enabled() && !table.is_pattern());
     let timers = config.kafka.schedule.table.iter().map(|table| (table, "SELECT, INSERT, UPDATE, DELETE"));
+    let functions = outboxes.clone().filter_map(|outbox| sending::grant(outbox, role));
     let grants = outboxes.map(|table| (table, "SELECT, INSERT")).chain(timers).map(|(table, privileges)| {
         let (schema, table, role) = (identifier(&table.schema), table.quoted(), identifier(role));
         format!("GRANT USAGE ON SCHEMA {schema} TO {role};\nGRANT {privileges} ON {table} TO {role};")
     });
-    grants.collect()
+    grants.chain(functions).collect()
 }
 
 /// Whether the role exists.

@@ -9,6 +9,7 @@ mod inspection;
 pub(crate) mod partitions;
 pub(crate) mod publication;
 pub(crate) mod scheduled;
+pub(crate) mod sending;
 pub(crate) mod service;
 mod slot;
 mod statements;
@@ -76,6 +77,7 @@ fn statements_before_slot(source: &Source, setup: &Setup, existing: &[OutboxTabl
                 made.push(partitions::create_ahead(table, interval));
             }
         }
+        made.extend(sending::create(table));
     }
     if !setup.is_polled {
         made.push(statements::create_publication(&source.publication));

@@ -1,5 +1,6 @@
 //! Setup that leaves a step to others: the table to the service's migrations, and a snapshot's slot to the connector.
 
+use super::scheduled::{ScheduleError, schedule_statements};
 use super::{Setup, apply_to, publication, run_each, slot, statements};
 use crate::catalog::Catalog;
 use crate::config::{Autocreate, ConnectorConfig, SnapshotMode};
@@ -9,6 +10,33 @@ use crate::preflight::{self, Check, CheckFailure, columns};
 
 /// The schema of a project's tables. A table outside it belongs to the service's migrations.
 pub const PROJECT_SCHEMA: &str = "pillion";
+
+/// The schema that takes the place of [`PROJECT_SCHEMA`] for a service that shares its database with others.
+pub fn service_schema(service: &str) -> String {
+    format!("{PROJECT_SCHEMA}_{service}")
+}
+
+/// Whether [`service_schema`] can return this name. Such a name needs no quotes in SQL.
+pub fn is_service_schema(schema: &str) -> bool {
+    let is_plain = schema.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+    is_plain && schema.starts_with(&service_schema(""))
+}
+
+/// Whether the schema has a project's tables.
+pub fn is_project_schema(schema: &str) -> bool {
+    schema == PROJECT_SCHEMA || is_service_schema(schema)
+}
+
+/// The statements that create the tables and functions with which a service sends events, and nothing that publishes them.
+///
+/// # Errors
+/// When the settings do not identify one outbox.
+pub fn sending_statements(config: &ConnectorConfig) -> Result<Vec<String>, ScheduleError> {
+    let mut sql = super::init_statements(&config.source(), &Setup { is_polled: true, ..Setup::default() });
+    let timers = schedule_statements(config, None)?;
+    sql.extend(Vec::from_iter(timers.into_iter().filter(|statement| !sql.contains(statement))));
+    Ok(sql)
+}
 
 /// The state of a database after [`apply_outbox`].
 #[derive(Debug)]

@@ -28,6 +28,11 @@ pub struct ScheduleStatus {
 }
 
 impl ScheduleStatus {
+    /// Whether the error only says that the connector was not publishing. It lingers briefly after a start.
+    pub fn awaits_connector(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.starts_with(CONNECTOR_STATE))
+    }
+
     pub(crate) fn new(table: TableName) -> ScheduleStatus {
         let (released, waiting, failed, failures, overdue, error) = Default::default();
         ScheduleStatus { table, released, waiting, failed, failures, overdue, error }
@@ -53,6 +58,9 @@ pub fn schedule_status(status: &Status) -> Option<ScheduleStatus> {
 pub fn schedule_tables(status: &Status) -> Vec<ScheduleStatus> {
     status.shared.schedule.latest.lock().clone()
 }
+
+/// The start of each reason that is only the connector's state.
+const CONNECTOR_STATE: &str = "the connector ";
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {

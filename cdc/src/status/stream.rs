@@ -1,10 +1,12 @@
 //! The connector's hold on its slot, its acknowledged position, and requests to pause its stream, which backups need.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::Status;
 use crate::postgres::{Lsn, PostgresUrl, ServerIdentity};
 use crate::progress::Progress;
 
@@ -50,6 +52,8 @@ impl Acknowledged {
 #[derive(Debug)]
 pub(crate) struct StreamHandle {
     acknowledged: Mutex<Acknowledged>,
+    /// The last position at which the stream had nothing to publish. Unlike `acknowledged`, the broker does not know it.
+    idle_lsn: AtomicU64,
     session: Mutex<Option<SlotSession>>,
     requests: mpsc::Sender<PauseRequest>,
     received: tokio::sync::Mutex<mpsc::Receiver<PauseRequest>>,
@@ -58,11 +62,27 @@ pub(crate) struct StreamHandle {
 impl Default for StreamHandle {
     fn default() -> Self {
         let (requests, received) = mpsc::channel(1);
-        StreamHandle { acknowledged: Mutex::default(), session: Mutex::default(), requests, received: received.into() }
+        StreamHandle {
+            acknowledged: Mutex::default(),
+            idle_lsn: AtomicU64::new(0),
+            session: Mutex::default(),
+            requests,
+            received: received.into(),
+        }
     }
 }
 
+/// The position before which a connector has published every row. It is only for tests' waits, and decides no deletion.
+pub fn published_lsn(status: &Status) -> Lsn {
+    let stream = status.stream();
+    stream.acknowledged().lsn.max(Lsn::new(stream.idle_lsn.load(Ordering::Acquire)))
+}
+
 impl StreamHandle {
+    pub(crate) fn set_idle(&self, lsn: Lsn) {
+        self.idle_lsn.store(lsn.as_u64(), Ordering::Release);
+    }
+
     pub(crate) fn session(&self) -> Option<SlotSession> {
         self.session.lock().clone()
     }

@@ -18,7 +18,7 @@ use super::schema::{
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::{identifier, literal, shell_word};
 use crate::postgres::{Control, ControlError, ask};
-use crate::setup::service::PROJECT_SCHEMA;
+use crate::setup::service::is_project_schema;
 
 /// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
 ///
@@ -70,10 +70,11 @@ impl<'a> Database<'a> {
                 )));
             }
             Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
-            Some(missing) if table.schema == PROJECT_SCHEMA => {
+            Some(missing) if is_project_schema(&table.schema) => {
                 return Err(Fatal(format!(
-                    "{PROJECT_SCHEMA}.{missing} does not exist in database {}. Run `pillion setup {name} --role {} --apply` \
+                    "{}.{missing} does not exist in database {}. Run `pillion setup {name} --role {} --apply` \
                      with an administrator's database URL",
+                    table.schema,
                     config.postgres.database(),
                     shell_word(config.postgres.user()).unwrap_or_else(|| "ROLE".to_owned())
                 )));
@@ -139,7 +140,7 @@ impl<'a> Database<'a> {
         }
         let SubscriptionConfig { name, table, .. } = self.config;
         let command = match table.schema.as_str() {
-            PROJECT_SCHEMA => format!("`pillion setup {name} --apply`"),
+            schema if is_project_schema(schema) => format!("`pillion setup {name} --apply`"),
             _ => format!("`pillion subscription init {name} --apply`"),
         };
         Err(Fatal(format!(
@@ -215,7 +216,8 @@ impl<'a> Database<'a> {
         let statements = format!("SELECT pg_advisory_xact_lock({}); {sql}", crate::setup::LOCK);
         self.value(&statements).await.map_err(|error| match error {
             Fatal(reason) => Fatal(format!(
-                "cannot create {}: {reason}. Use a role that may create tables there, and a name that no other table has",
+                "cannot create or update {}: {reason}. Use an administrator's database URL, or name only the services that \
+                 need the setup. No other table may have that name",
                 self.config.table
             )),
             other => other,

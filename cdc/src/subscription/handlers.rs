@@ -54,7 +54,8 @@ impl fmt::Display for Holder {
         let (pid, event) = (self.pid, self.seq.map_or("an event".to_owned(), |seq| format!("event {seq}")));
         write!(
             formatter,
-            "session {pid} in pg_stat_activity holds {event}; if it hangs, run `SELECT pg_terminate_backend({pid})`"
+            "session {pid} in pg_stat_activity holds {event}; if it hangs, run `SELECT pg_terminate_backend({pid})` \
+             and restart its worker"
         )
     }
 }

@@ -9,7 +9,7 @@
 //! recording it never blocks.
 //!
 //! Workers request their event types. Events of other types are set aside in a second table, and return when their type
-//! is requested. `types.sql` has those rules.
+//! is requested. `types.sql` has those rules. `workers.sql` has the functions that the generated workers share.
 
 mod anchor;
 mod batch;
@@ -41,6 +41,7 @@ mod store;
 mod supervisor;
 mod topics;
 mod trend;
+mod worker_version;
 
 pub use config::{SubscriptionConfig, subscription_settings};
 pub use database::apply;
@@ -60,3 +61,4 @@ pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
 pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
 pub use supervisor::run;
+pub use worker_version::{WORKER_VERSION, oldest_worker_version};

@@ -6,7 +6,7 @@ use crate::postgres::quoting::{identifier, literal};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the functions. Raise it with each change of them; older ones must keep working.
-pub(super) const REVISION: u32 = 3;
+pub(super) const REVISION: u32 = 4;
 /// The first revision that has the objects for event types.
 pub(super) const TYPES_REVISION: u32 = 3;
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
@@ -34,6 +34,9 @@ pub(super) const TYPE_FUNCTIONS: [&str; 11] = [
     "_drop",
     "_fingerprint",
 ];
+/// The suffixes of the sequence and the functions for workers, which revision 4 has added. A delivery needs none of them.
+pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
+const WORKER_FUNCTIONS: [&str; 3] = ["_heartbeat", "_attempt", "_abort"];
 const INDEXES: [&str; 6] = ["_lane", "_retry", "_checkpoints_age", "_ids_age", "_aside_name", "_skipped_age"];
 
 /// The number of a type's events that can be set aside. A type that was never requested then becomes ignored, and any
@@ -57,19 +60,21 @@ const LOCK_CLASS: i32 = 0x7069_6c6c;
 /// Statements that can run in one transaction, and again. The grants for a role that is not given are comments.
 pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>) -> String {
     let tables = TYPE_TABLES.map(|suffix| format!("TABLE {}", object(table, suffix)));
-    let functions = TYPE_FUNCTIONS.map(|suffix| format!("FUNCTION {}", object(table, suffix)));
-    let type_objects = Vec::from_iter(tables.iter().chain(&functions).map(|name| literal(name)));
+    let added_functions = [&TYPE_FUNCTIONS[..], &WORKER_FUNCTIONS].concat();
+    let functions = added_functions.iter().map(|suffix| format!("FUNCTION {}", object(table, suffix)));
+    let added_objects = Vec::from_iter(tables.into_iter().chain(functions).map(|name| literal(&name)));
     let mut sql = include_str!("schema.sql").to_owned();
     // A value may contain the placeholders that follow it.
     for (placeholder, value) in [
         ("{types.sql}", include_str!("types.sql")),
+        ("{workers.sql}", include_str!("workers.sql")),
         ("{adoption.sql}", include_str!("adoption.sql")),
         ("{batch}", BATCH),
         ("{event_columns}", EVENT_COLUMNS),
         ("{type_name}", TYPE_NAME),
-        ("{type_objects}", &type_objects.join(", ")),
+        ("{added_objects}", &added_objects.join(", ")),
         ("{type_tables}", &list(table, &TYPE_TABLES)),
-        ("{type_functions}", &list(table, &TYPE_FUNCTIONS)),
+        ("{added_functions}", &list(table, &added_functions)),
         ("{set_aside_max}", &SET_ASIDE_MAX.to_string()),
         ("{lock}", &lock(table)),
         ("{comment}", &literal(COMMENT)),
@@ -80,7 +85,8 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
     ] {
         sql = sql.replace(placeholder, value);
     }
-    for suffix in [&TABLES[..], &TYPE_TABLES, &[TYPE_SEQUENCE], &FUNCTIONS, &TYPE_FUNCTIONS, &INDEXES].concat() {
+    let sequences = [TYPE_SEQUENCE, WORKER_SEQUENCE];
+    for suffix in [&TABLES[..], &TYPE_TABLES, &sequences, &FUNCTIONS, &added_functions, &INDEXES].concat() {
         sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
     }
     for suffix in INDEXES {
@@ -96,7 +102,8 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
     for (role, example, is_worker) in [(role, "pillion", false), (worker_role, "worker", true)] {
         sql.push('\n');
         let name = role.unwrap_or(example);
-        for statement in [grants(table, name, is_worker), type_grants(table, name)].concat() {
+        for statement in [grants(table, name, is_worker), type_grants(table, name), worker_grants(table, name)].concat()
+        {
             sql.push_str(&format!("{}{statement}\n", if role.is_some() { "" } else { "-- " }));
         }
     }
@@ -121,7 +128,7 @@ pub(crate) fn table_names(table: &TableName) -> Vec<TableName> {
 
 /// The quoted and qualified names of its functions.
 pub(crate) fn function_names(table: &TableName) -> Vec<String> {
-    FUNCTIONS.iter().chain(&TYPE_FUNCTIONS).map(|suffix| object(table, suffix)).collect()
+    FUNCTIONS.iter().chain(&TYPE_FUNCTIONS).chain(&WORKER_FUNCTIONS).map(|suffix| object(table, suffix)).collect()
 }
 
 /// The privileges of pillion's role, or of the workers', on the objects that every revision has.
@@ -149,6 +156,15 @@ pub(super) fn type_grants(table: &TableName, role: &str) -> Vec<String> {
         format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {role};", list(table, &TYPE_TABLES)),
         format!("GRANT SELECT, UPDATE ON SEQUENCE {} TO {role};", object(table, TYPE_SEQUENCE)),
         format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, &TYPE_FUNCTIONS)),
+    ]
+}
+
+/// The privileges on the objects for workers. Pillion's role needs them to read the workers' version.
+fn worker_grants(table: &TableName, role: &str) -> Vec<String> {
+    let role = identifier(role);
+    vec![
+        format!("GRANT SELECT, UPDATE ON SEQUENCE {} TO {role};", object(table, WORKER_SEQUENCE)),
+        format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, &WORKER_FUNCTIONS)),
     ]
 }
 

@@ -117,6 +117,8 @@ AS $pillion$
 DECLARE
     -- The scan reads each row once, in chunks that double, and skips the keys that it has seen.
     chunk bigint := least(max_events, 200) + 30;
+    -- Slow retries would otherwise hold up all new events. The order of the function that takes every type is unchanged.
+    retry_penalty CONSTANT interval := CASE WHEN types IS NULL THEN interval '0' ELSE interval '1 minute' END;
     first_seq bigint;
     first_time timestamptz;
     next_seq bigint;
@@ -172,7 +174,7 @@ BEGIN
             seqs || array_agg(h.seq) FILTER (WHERE h.is_due),
             groups || array_agg(CASE WHEN h.taken_age IS NOT NULL THEN NULL WHEN h.retry_at IS NULL THEN 0
                 WHEN h.attempts <= 1 THEN 1 ELSE -h.seq END) FILTER (WHERE h.is_due),
-            ready_times || array_agg(coalesce(h.retry_at, h.received_at)) FILTER (WHERE h.is_due),
+            ready_times || array_agg(coalesce(h.retry_at + retry_penalty, h.received_at)) FILTER (WHERE h.is_due),
             ages || array_agg(coalesce(h.taken_age, h.written_age)) FILTER (WHERE h.is_due)
         INTO is_last, next_seq, seen, seqs, groups, ready_times, ages
         FROM (
@@ -265,7 +267,15 @@ CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SE
 LANGUAGE plpgsql STRICT AS $pillion$
 DECLARE
     revision CONSTANT integer := {revision};
+    period CONSTANT bigint := floor(date_part('epoch', clock_timestamp()) / 10);
 BEGIN
+    -- The workers of release 0.4.0 call this function, and count as version 1. A role may have only the older privileges.
+    IF current_setting('pillion.version_noted', true) IS DISTINCT FROM '{table} ' || period THEN
+        PERFORM set_config('pillion.version_noted', '{table} ' || period, false);
+        IF has_sequence_privilege('{table_worker_version}', 'UPDATE') THEN
+            PERFORM setval('{table_worker_version}', period * 10000 + 1) FROM {table_worker_version} WHERE last_value <> period * 10000 + 1;
+        END IF;
+    END IF;
     RETURN QUERY SELECT * FROM {table_take_types}(NULL, max_events);
 END
 $pillion$;
@@ -396,4 +406,5 @@ BEGIN
 END
 $pillion$;
 
+{workers.sql}
 {adoption.sql}

@@ -135,10 +135,13 @@ codes! {
         "A worker has called `received_events_take` for a minute, although another has requested its event types within the last day.",
         "Replace that worker's file with the current one. If it has deleted events that another handler needs, `pillion subscription redeliver --help` shows how to get them back.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
-        "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Give the handler a timeout.";
+        "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Replace its worker with the one from `pillion generate worker python`, or that of your language, which gives each handler a time limit.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
         "An earlier release installed the subscription's functions. They keep working.",
         "Run `pillion subscription init NAME --apply` as their owner or an administrator, or omit `--apply` to print a migration.";
+    OUTBOX_SHARED = "outbox-shared", Warning, "its events are published twice",
+        "Two connectors publish the same outbox into the same topics. Subscriptions skip the repeats, but Kafka consumers receive them.",
+        "Remove one of the connectors, or give each service its own schema, as in docs/services.md.";
     TABLES_EXPOSED = "tables-exposed", Warning, "anonymous roles can use pillion's tables",
         "PUBLIC, `anon`, `anonymous`, `web_anon` or `authenticated` can use an outbox, or received or scheduled events.",
         "Run the `REVOKE` that `pillion doctor` prints.";

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pillion_cdc::internal::backup::{is_copy_of, is_streaming, uses_slot};
-use pillion_cdc::internal::inventory::{Inventory, Slot, Table, inspect, inspect_selected};
+use pillion_cdc::internal::inventory::{Inventory, Slot, Table, inspect, inspect_selected, merged, outbox_of_both};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
-use super::codes::{SLOT_ABANDONED, SUBSCRIPTION_MISSING, TABLES_EXPOSED, TIMERS_UNCONFIGURED, WAL_RETAINED};
+use super::codes::{
+    OUTBOX_SHARED, SLOT_ABANDONED, SUBSCRIPTION_MISSING, TABLES_EXPOSED, TIMERS_UNCONFIGURED, WAL_RETAINED,
+};
 use super::groups::SUBSCRIPTION_PREFIX;
 use super::problem::{Problem, Subject};
 use crate::watched::Watched;
@@ -45,6 +47,22 @@ impl DatabaseUsers<'_> {
         problems
     }
 
+    /// The outboxes that two connectors publish. It connects only to the databases that their URLs select.
+    pub async fn shared_outboxes(&self) -> Vec<Problem> {
+        let mut databases = Vec::new();
+        for (name, config) in &self.connectors {
+            let may_repeat = |(other, other_config): &(&str, &ConnectorConfig)| {
+                other != name
+                    && other_config.postgres.database() == config.postgres.database()
+                    && outbox_of_both(config, other_config).is_some()
+            };
+            if self.connectors.iter().any(may_repeat) {
+                databases.extend(inspect_selected(&config.postgres).await);
+            }
+        }
+        merged(databases).iter().flat_map(|database| self.published_twice(database)).collect()
+    }
+
     fn urls(&self) -> Vec<&PostgresUrl> {
         let urls = self.connectors.iter().map(|(_, config)| &config.postgres);
         urls.chain(self.subscriptions.iter().map(|config| &config.postgres)).collect()
@@ -58,8 +76,22 @@ impl DatabaseUsers<'_> {
             problems.extend(database.slots.iter().filter_map(|slot| self.abandoned(database, slot)));
             problems.extend(database.tables.iter().filter_map(|table| self.unserved(database, table)));
             problems.extend(self.exposed(database));
+            problems.extend(self.published_twice(database));
         }
         problems
+    }
+
+    /// A problem for each connector that repeats the events of an earlier one. Their URLs may differ.
+    fn published_twice(&self, database: &Inventory) -> Vec<Problem> {
+        let connectors =
+            Vec::from_iter(self.connectors.iter().filter(|(_, config)| reaches(&config.postgres, database)));
+        let repeats = connectors.iter().enumerate().filter_map(|(index, (name, config))| {
+            let (first, outbox) =
+                connectors[..index].iter().find_map(|(first, other)| Some((first, outbox_of_both(config, other)?)))?;
+            let detail = format!("the connectors {first} and {name} both publish {outbox} in {}", database.address);
+            Some(OUTBOX_SHARED.of(&Subject::named("outbox", &format!("{outbox} of {name}")), detail))
+        });
+        repeats.collect()
     }
 
     /// Reports the worst of a connector's slot and its copies on all hosts, because they retain the same WAL.

@@ -118,6 +118,7 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
         timers(|it, _| it.error = Some("no".into())),
         ["0: warning timers-stalled", "30: critical timers-stalled"]
     );
+    assert_eq!(timers(|it, second| it.error = (second < 5).then(|| "the connector is starting".into())), NONE);
     assert_eq!(timers(|it, _| it.failed = 1), ["0: warning timers-rejected"]);
 }
 

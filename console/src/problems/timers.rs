@@ -34,7 +34,11 @@ pub(super) fn problems(subject: &Subject, status: &ScheduleStatus, stuck_time: O
     let delay = format!("an event in {table} is overdue by {}", age(*overdue));
     if let Some(error) = error {
         let detail = if overdue.is_zero() { error.clone() } else { format!("{delay}: {error}") };
-        problems.push(codes::TIMERS_STALLED.of(subject, detail).warning_for(STALL_TIME, *released));
+        let stalled = codes::TIMERS_STALLED.of(subject, detail);
+        problems.push(match overdue.is_zero() && status.awaits_connector() {
+            true => stalled.after(STALL_TIME, *released),
+            false => stalled.warning_for(STALL_TIME, *released),
+        });
     } else if !overdue.is_zero() {
         problems.push(codes::TIMERS_STALLED.of(subject, delay).after(STALL_TIME, *released));
     }

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import importlib.metadata
+import json
 import os
 import re
 import selectors
+import socket
 import subprocess
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from typing import Self
@@ -22,12 +24,12 @@ _DEFAULTS = {"log.durability": "async", "log.min.free.bytes": "0", "ui.listen": 
 # Other PILLION_* variables could point a test's broker at a real database, replica set or backup.
 _INHERITED = ("PILLION_LOG", "PILLION_LOG_FORMAT", "PILLION_POSTGRES_BINARIES")
 _BROKER_READY = re.compile(rb"(\S+)\n")
-_POSTGRES_READY = re.compile(rb"(\S+)\n.*?(postgresql://\S+)\s", re.DOTALL)
+_POSTGRES_READY = re.compile(rb"(\S+)\n.*?(postgresql://\S+)\s.*?\nTest control ([^\n]+)\n", re.DOTALL)
 _LOG_BYTES = 16 * 1024
 
 
 class PillionError(RuntimeError):
-    """The broker did not start, or exited with an error. The message ends with its log."""
+    """The broker did not start, exited with an error, or could not do what a test has asked."""
 
 
 def executable() -> Path:
@@ -60,6 +62,8 @@ class Broker:
         timeout: float = 120,
     ) -> None:
         command = [str(executable()), "dev" if postgres else "broker", "--listen=127.0.0.1:0", *args]
+        if postgres:
+            command.append("--test-control")
         for key, value in {**_DEFAULTS, **(settings or {})}.items():
             text = ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
             command.append(f"--set={key}={text.lower() if isinstance(value, bool) else text}")
@@ -83,6 +87,27 @@ class Broker:
             raise
         self.bootstrap_servers = ready[1].decode()
         self.postgres_url = ready[2].decode() if postgres else ""
+        self._control: dict[str, Any] | None = json.loads(ready[3]) if postgres else None
+
+    def url(self, service: str) -> str:
+        """Returns the URL of a service's database."""
+        return self._address(service)["url"]
+
+    def schema(self, service: str) -> str:
+        """Returns the schema of a service's outbox and received events, which differs if services share a database."""
+        return self._address(service)["schema"]
+
+    def wait_until_handled(self, *services: str, timeout: float = 30) -> None:
+        """Waits until these services, or all of them, have handled every event, including those that handlers send.
+
+        After `timeout` seconds, it raises `PillionError` with an unfinished event and its handler's error.
+        """
+        self._request({"command": "wait", "services": services, "timeout": timeout}, timeout)
+
+    def make_due(self, event_type: str | None = None, key: object = None) -> int:
+        """Makes the scheduled events with this type and key due, or all of them. Returns their number."""
+        request = {"command": "make-due", "event_type": event_type, "key": None if key is None else str(key)}
+        return int(self._request(request, 0))
 
     def log(self) -> str:
         """Returns the end of the broker's log."""
@@ -101,6 +126,31 @@ class Broker:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+    def _require_control(self) -> dict[str, Any]:
+        if self._control is None:
+            raise PillionError("this broker has no database. Use `pillion_outbox`, or pass postgres=True")
+        return self._control
+
+    def _address(self, service: str) -> dict[str, str]:
+        services: dict[str, dict[str, str]] = self._require_control()["services"]
+        if service not in services:
+            known = ", ".join(services)
+            raise PillionError(f"there is no service {service!r}, only {known}. Run the tests in the project's folder")
+        return services[service]
+
+    def _request(self, request: Mapping[str, object], seconds: float) -> Any:
+        control = self._require_control()
+        try:
+            with socket.create_connection(("127.0.0.1", control["port"]), seconds + 60) as connection:
+                connection.sendall(json.dumps({**request, "secret": control["secret"]}).encode() + b"\n")
+                with connection.makefile("rb") as lines:
+                    response = json.loads(lines.readline())
+        except (OSError, ValueError) as error:
+            raise PillionError(f"pillion did not respond. Its log:\n{self.log()}") from error
+        if "error" in response:
+            raise PillionError(response["error"])
+        return response["result"]
 
     def _read_until(self, pattern: re.Pattern[bytes], timeout: float) -> re.Match[bytes]:
         assert self._supervisor.stdout

@@ -23,7 +23,7 @@ def pillion_broker(pillion_settings: dict[str, object]) -> Iterator[Broker]:
 
 @pytest.fixture
 def pillion_outbox(pillion_settings: dict[str, object]) -> Iterator[Broker]:
-    """A broker at `.bootstrap_servers` that publishes the outbox of a new PostgreSQL at `.postgres_url`."""
+    """The project in the current folder, on a new PostgreSQL. `.url(service)` is the database of each service."""
     yield from _run(Broker(postgres=True, settings=pillion_settings))
 
 

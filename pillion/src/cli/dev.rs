@@ -8,7 +8,9 @@ mod isolation;
 mod plan;
 mod receiver;
 mod repair;
+mod services;
 mod subscription;
+mod test_control;
 mod variables;
 
 use std::net::SocketAddr;
@@ -24,6 +26,7 @@ use self::address::KeptAddress;
 use self::isolation::Isolation;
 use self::plan::Plan;
 use self::repair::Repair;
+use self::services::Services;
 use super::flags::{BrokerFlags, CAPTURE_KINDS, ConfigurationFlags};
 use super::process::{self, Kind};
 use crate::config::{self, Layers, Parts};
@@ -79,6 +82,9 @@ pub(super) struct Arguments {
     /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port, which a project keeps]
     #[arg(long, value_name = "PORT")]
     otlp_port: Option<u16>,
+    /// Open the port that the pytest fixtures and the Node.js helper use
+    #[arg(long, hide = true)]
+    test_control: bool,
     #[command(flatten)]
     configuration: ConfigurationFlags,
 }
@@ -181,6 +187,8 @@ impl Arguments {
                 until(|| sidecar.is_on_hold || repairs.iter().all(|it| it.has_started(&mut sidecar.parts))).await;
                 sidecar.announce()?;
                 banner.print(&sidecar, repairs.iter().find_map(Repair::first_connector), traces.as_ref())?;
+                let services = Services::of(&sidecar.parts, &plan.server, |url| plan::is_embedded(url, plan.port));
+                let _control = if self.test_control { Some(test_control::start(services).await?) } else { None };
                 if sidecar.is_on_hold {
                     return sidecar.ended().await;
                 }

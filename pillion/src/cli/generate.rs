@@ -1,4 +1,6 @@
-//! `pillion generate`: completions for shells and manual pages, for packages and for whoever installs by hand.
+//! `pillion generate`: files for a service, and completions and manual pages for packages.
+
+mod worker;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -6,19 +8,21 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Subcommand};
 use clap_complete::Shell;
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::ownership::{PROJECT_SCHEMA, is_project_schema};
+use pillion_cdc::internal::sending_statements;
 
 use super::CommandLine;
+use crate::config;
 
-/// Write shell completions or manual pages
+/// Write a service's worker, the tables for its unit tests, shell completions or manual pages
 #[derive(Debug, Args)]
-#[command(
-    hide = true,
-    after_help = "\
+#[command(after_help = "\
 Examples:
+  pillion generate worker python
+  pillion generate test-tables > tests/pillion.sql
   pillion generate completions bash > /etc/bash_completion.d/pillion
-  pillion generate completions zsh > ~/.zfunc/_pillion
-  pillion generate man /usr/local/share/man/man1"
-)]
+  pillion generate man /usr/local/share/man/man1")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -26,8 +30,38 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Worker(worker::Worker),
+    TestTables(TestTables),
     Completions(Completions),
     Man(Man),
+}
+
+/// Print the SQL with which a test's database accepts events while no pillion runs
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion generate test-tables > tests/pillion.sql
+  pillion generate test-tables --schema pillion_orders
+
+It creates the outbox, the table of scheduled events, and the functions that write to them. It
+needs no superuser and no logical replication. See docs/testing.md.")]
+struct TestTables {
+    /// Schema of the service's tables
+    #[arg(long, value_name = "NAME", default_value = PROJECT_SCHEMA, value_parser = project_schema)]
+    schema: String,
+}
+
+fn project_schema(name: &str) -> Result<String, &'static str> {
+    is_project_schema(name).then(|| name.to_owned()).ok_or("expected pillion, or pillion_ and a service's name")
+}
+
+impl TestTables {
+    fn execute(self) -> Result<()> {
+        let mut config = ConnectorConfig::new(config::NO_DATABASE.parse()?, Vec::new());
+        config.set(config::TABLE_INCLUDE_LIST, &format!("{}.outbox", self.schema))?;
+        config.set(config::SCHEDULE_TABLE, &format!("{}.scheduled_events", self.schema))?;
+        Ok(writeln!(std::io::stdout(), "{}", sending_statements(&config)?.join("\n\n"))?)
+    }
 }
 
 /// Write completions for a shell to standard output
@@ -56,6 +90,8 @@ impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let mut command = CommandLine::command();
         match self.command {
+            Command::Worker(worker) => worker.execute(),
+            Command::TestTables(tables) => tables.execute(),
             Command::Completions(Completions { shell }) => {
                 let mut script = Vec::new();
                 clap_complete::generate(shell, &mut command, "pillion", &mut script);

@@ -7,9 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-pub(super) use pillion_cdc::internal::ownership::PROJECT_SCHEMA as SCHEMA;
-
 use super::project::FILE;
+use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference, section_name};
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
@@ -35,12 +34,16 @@ log.retention.ms = "7d"     # keep events in their topics this long, for redeliv
 Examples:
   pillion init                   one service, whose database is in DATABASE_URL
   pillion init orders payments   a database each, in ORDERS_DATABASE_URL and PAYMENTS_DATABASE_URL
+  pillion init orders payments --one-database   a schema each, in DATABASE_URL
 
 The file has no secret, so commit it. An existing file is never changed. See docs/saga.md.")]
 pub(super) struct Arguments {
     /// Service names
     #[arg(value_name = "SERVICE", value_parser = section_name)]
     services: Vec<String>,
+    /// Let the services share the database in DATABASE_URL, each with a schema such as pillion_orders
+    #[arg(long, requires = "services")]
+    one_database: bool,
     /// File to write
     #[arg(long = "config", value_name = "FILE", default_value = FILE)]
     output: PathBuf,
@@ -49,50 +52,31 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let (mut text, path) = (SHARED.to_owned(), self.output.display());
+        let mut services = Vec::new();
         for (index, name) in self.services.iter().enumerate() {
             ensure!(!self.services[..index].contains(name), "the service {name} is named twice; remove one");
-            text += &sections(name, &format!("{}_DATABASE_URL", name.to_uppercase()));
+            services.push(match self.one_database {
+                true => Service::sharing(name, &reference(SHARED_VARIABLE)),
+                false => Service::alone(name, &own_variable(name)),
+            });
         }
         if self.services.is_empty() {
-            text += &sections("app", "DATABASE_URL");
+            services.push(Service::alone("app", SHARED_VARIABLE));
         }
+        text.extend(services.iter().flat_map(|service| [service.connector(), service.subscription()]));
         match File::create_new(&self.output).and_then(|mut file| file.write_all(text.as_bytes())) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                bail!("{path} already exists. To add a service, copy and rename the two sections of another")
+                bail!("{path} already exists. To add a service, see `pillion add service --help`")
             }
             written => written.with_context(|| format!("cannot write {path}"))?,
         }
         let name = pillion_cdc::internal::shell_word(&path.to_string()).unwrap_or_else(|| "FILE".to_owned());
         let flag = if name == FILE { String::new() } else { format!(" --config {name}") };
-        Ok(writeln!(std::io::stdout(), "Wrote {path}. Start it with: pillion dev{flag}")?)
-    }
-}
-
-fn sections(name: &str, variable: &str) -> String {
-    format!(
-        r#"
-[connector.{name}]
-postgres.url = "${{env:{variable}}}"
-table.include.list = "{SCHEMA}.outbox"
-schedule.table = "{SCHEMA}.scheduled_events"
-
-[subscription.{name}]
-postgres.url = "${{env:{variable}}}"
-table = "{SCHEMA}.received_events"
-topics.pattern = 'outbox\.event\..*'
-"#
-    )
-}
-
-/// The name also becomes part of a variable's name, and of a slot's.
-fn section_name(service: &str) -> Result<String, &'static str> {
-    let name = service.to_ascii_lowercase().replace('-', "_");
-    let is_valid = name.len() <= 40
-        && name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
-    match name.split('_').next() {
-        Some("pillion") => Err("PILLION_* variables are pillion's own settings; choose another name"),
-        _ if is_valid => Ok(name),
-        _ => Err("expected up to 40 letters, digits, _ and -, starting with a letter"),
+        let mut stdout = std::io::stdout();
+        writeln!(stdout, "Wrote {path}. Start it with: pillion dev{flag}")?;
+        for Service { name, schema, .. } in services.iter().filter(|_| self.one_database) {
+            writeln!(stdout, "Start the service {name} with EVENTS_SCHEMA={schema}")?;
+        }
+        Ok(())
     }
 }

@@ -9,10 +9,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use pillion_cdc::PostgresUrl;
 use pillion_cdc::internal::backup::uses_slot;
+use pillion_console::internal::problems::DatabaseUsers;
 use serde_json::{Value, json};
 
 use self::capacity::Copies;
-use self::database::{Database, Roles, UNSET_HOST};
+use self::database::{Database, OWNER_ROLE, Roles, UNSET_HOST};
 use super::flags::ConfigurationFlags;
 use super::outbox::init::{CHECK_SLOT, Part, select};
 use super::process::{self, Kind};
@@ -30,14 +31,14 @@ Examples:
 Run it with an administrator's database URLs, and pillion with those of --role. It keeps what
 exists, so run it again after you edit the file or upgrade pillion.")]
 pub(super) struct Arguments {
-    /// Set up only the databases of these connectors or subscriptions
+    /// Set up only these services, connectors or subscriptions
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Create this login role if it is missing, and grant it what pillion and its commands need
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
     /// Grant this existing role what a service needs to send, schedule and handle events
-    #[arg(long, value_name = "NAME", default_value = "pg_database_owner")]
+    #[arg(long, value_name = "NAME", default_value = OWNER_ROLE)]
     worker_role: String,
     /// Print only one part of the SQL
     #[arg(long, value_name = "PART", conflicts_with = "apply")]
@@ -59,8 +60,8 @@ impl Arguments {
     }
 
     async fn set_up(&self, all: &[Database], copies: Copies) -> Result<()> {
-        let is_chosen = |it: &&Database| self.names.is_empty() || self.names.iter().any(|name| it.names.contains(name));
-        let databases = Vec::from_iter(all.iter().filter(is_chosen));
+        let chosen = self.chosen(all)?;
+        let databases = Vec::from_iter(&chosen);
         let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
         let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
@@ -95,7 +96,25 @@ impl Arguments {
         if self.json {
             writeln!(stdout, "{}", json!(documents))?;
         }
+        if self.apply {
+            warn_of_shared_outboxes(all).await?;
+        }
         Ok(())
+    }
+
+    fn chosen(&self, all: &[Database]) -> Result<Vec<Database>> {
+        if !self.names.is_empty() {
+            return Ok(all.iter().filter_map(|database| database.only(&self.names)).collect());
+        }
+        for services in all.iter().map(Database::sharing_services) {
+            ensure!(
+                services.len() < 2 || self.worker_role == OWNER_ROLE,
+                "--worker-role would give one role the tables of {}, which share a database. Name the service that \
+                 uses the role, or all of them",
+                Vec::from_iter(services).join(" and ")
+            );
+        }
+        Ok(all.to_vec())
     }
 
     fn databases(&self) -> Result<(Vec<Database>, Copies)> {
@@ -139,4 +158,13 @@ impl Arguments {
         ensure!(self.names.iter().all(|it| known.contains(it)), "unknown name; the file has {}", known.join(", "));
         Ok((all, copies))
     }
+}
+
+async fn warn_of_shared_outboxes(all: &[Database]) -> std::io::Result<()> {
+    let named = all.iter().filter(|database| database.url.host() != UNSET_HOST).flat_map(Database::named_connectors);
+    let users = DatabaseUsers { connectors: named.collect(), ..DatabaseUsers::default() };
+    for problem in users.shared_outboxes().await {
+        writeln!(std::io::stderr(), "warning: {} [{}]", escaped(&problem.message()), problem.code)?;
+    }
+    Ok(())
 }

@@ -44,7 +44,8 @@ pub(super) fn read(plain: &Settings, sections: &Named, problems: &mut Vec<String
         };
         if let Some(other) = all.iter().find(|other| place(&other.config) == place(config)) {
             problems.push(format!(
-                "subscription {name}: table {} is already used by the subscription {}; set subscription.{name}.table",
+                "subscription {name}: table {} is already used by the subscription {}; set subscription.{name}.table. \
+                 Services that share a database each need their own schema, as in docs/services.md",
                 config.table, other.config.name
             ));
         }

@@ -35,7 +35,7 @@ impl Parts {
         self.0.iter_mut().filter(|part| names.contains(&part.work.name()))
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Work> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Work> {
         self.0.iter().map(|part| &part.work)
     }
 

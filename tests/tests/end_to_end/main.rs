@@ -50,6 +50,7 @@ mod resync;
 mod saga;
 mod secured;
 mod securing;
+mod services;
 mod several_connectors;
 mod shop;
 mod sql_saga;

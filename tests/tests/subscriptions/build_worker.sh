@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
-# Usage: build_worker.sh FILE [traced]. Builds a copy of a worker in its directory, and prints its command, one word per line.
-# Only a traced worker gets OpenTelemetry's instrumentation.
+# Usage: build_worker.sh PILLION LANGUAGE FILE FOLDER [traced|libraries]. Copies a service's file into the folder, generates its
+# worker there, builds both, and prints the command, one word per line. `traced` adds OpenTelemetry's instrumentation, and
+# `libraries` adds the language's usual pools and ORMs.
 set -euo pipefail
 examples=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../../examples" && pwd)
 built=$(realpath -m "${CARGO_TARGET_DIR:-$examples/../target}/workers")
 mkdir -p "$built"
-cd "$(dirname "$1")"
-traced=${2:-}
+pillion=$(realpath "$1") language=$2 file=$4/$(basename "$3") extra=${5:-} traced='' libraries=''
+[[ $extra != traced ]] || traced=1
+[[ $extra != libraries ]] || libraries=1
+cp "$3" "$file"
+cd "$4"
+"$pillion" generate worker "$language" "$([[ $language == django ]] && echo shop || echo .)"
 
 # Prints the path of a Maven artifact's jar, after downloading it if necessary.
 jar() {
@@ -17,41 +22,49 @@ jar() {
   echo "$path"
 }
 
-case $1 in
-*.py)
-  venv=$built/python${traced:+-traced}
+case $language in
+python | django)
+  venv=$built/python${extra:+-$extra}
   (
     flock 9
     [[ -x $venv/bin/pip ]] || python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
+      ${libraries:+"SQLAlchemy[asyncio]==2.1.10" asyncpg psycopg-pool psycopg2-binary} \
       --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary]' >&2
   ) 9>"$built/lock"
-  words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$1")
+  words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$file")
   ;;
-*.mjs)
+node)
   install=(npm --prefix . install --ignore-scripts --no-audit --no-fund --loglevel=error)
   if [[ -n $traced ]]; then
-    cp "$examples"/polyglot-saga/inventory/{package.json,service.mjs} .
+    cp "$examples"/polyglot-saga/inventory/package.json .
+    cp "$examples"/polyglot-saga/inventory/service.mjs inventory.mjs
     "${install[@]}" @types/pg@8 @types/node@20 typescript@5 >&2
-    node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext "$1" service.mjs >&2
-    words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$1")
+    node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext worker.mjs worker.d.mts inventory.mjs "$file" >&2
+    words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$file")
+  elif [[ -n $libraries ]]; then
+    cp "$examples"/outbox/prisma/{package.json,prisma.config.mjs} .
+    "${install[@]}" pg@8.23.1 typeorm@0.3 >&2
+    DATABASE_URL=postgresql://unused node_modules/.bin/prisma generate >&2
+    words=(node "$file")
   else
     "${install[@]}" pg@8.23.1 >&2
-    words=(node "$1")
+    words=(node "$file")
   fi
   ;;
-*.go)
+go)
   cp "$examples"/workers/go.{mod,sum} .
-  go vet . && go build -o worker . || exit
+  [[ -z $libraries ]] || go get gorm.io/gorm@v1.31.2 gorm.io/driver/postgres@v1.6.3 >&2
+  go vet ./... && go build -o worker . || exit
   words=("$PWD/worker")
   ;;
-*.java)
+java)
   classpath=$PWD
   for artifact in org.postgresql:postgresql:42.7.7 io.opentelemetry:opentelemetry-{api,context,common}:1.68.0; do
     classpath+=:$(jar "$artifact")
   done
-  javac -Xlint:all -Werror -cp "$classpath" "$1"
-  words=(java -Xmx128M ${traced:+"-javaagent:$(jar io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0)"} -cp "$classpath" Worker)
+  javac -Xlint:all -Werror -cp "$classpath" pillion/Events.java "$file"
+  words=(java -Xmx128M ${traced:+"-javaagent:$(jar io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0)"} -cp "$classpath" "$(basename "$file" .java)")
   ;;
 esac
 printf '%s\n' "${words[@]}"

@@ -61,6 +61,48 @@ async fn retries_and_new_events_run_in_the_order_in_which_they_became_ready() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_worker_takes_new_events_before_retries_that_have_been_due_for_less_than_a_minute() -> Result<()> {
+    let scene = Scene::start().await?;
+    add(&scene, 3, "n").await?;
+    let due = "UPDATE received_events SET attempts = 2, retry_at = now() - CASE seq WHEN 3 THEN interval '1 hour' ELSE '1 s' END";
+    scene.database.batch_execute(due).await?;
+    add(&scene, 1, "NULL").await?;
+    let take = "BEGIN; SELECT seq FROM received_events_take_types('{t}'); COMMIT;";
+    assert_eq!(words(&scene.database, &take.repeat(2)).await?, "3 4");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn postgres_ends_the_attempt_of_a_frozen_worker_and_keeps_a_lower_timeout() -> Result<()> {
+    let scene = Scene::start().await?;
+    add(&scene, 1, "n").await?;
+    let frozen = scene.postgres.connect().await?;
+    let attempt = "SET statement_timeout = '4s'; BEGIN; SELECT FROM received_events_take_types('{t}') e, received_events_attempt(0.001);
+        SHOW statement_timeout; SHOW idle_in_transaction_session_timeout";
+    assert_eq!(words(&frozen, attempt).await?, "4s 5001ms");
+    scene.until("SELECT seq FROM received_events FOR UPDATE SKIP LOCKED", "1").await?;
+    assert!(frozen.batch_execute("COMMIT").await.is_err());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abort_ends_only_the_session_of_its_own_attempt() -> Result<()> {
+    let scene = Scene::start().await?;
+    add(&scene, 1, "n").await?;
+    let worker = scene.postgres.connect().await?;
+    let take = "BEGIN; SELECT received_events_attempt(60) FROM received_events_take_types('{t}')";
+    let earlier = words(&worker, &format!("{take}; ROLLBACK")).await?;
+    let current = words(&worker, take).await?;
+
+    scene.database.batch_execute(&format!("SELECT received_events_abort(1, 'late', {earlier})")).await?;
+    assert_eq!(words(&worker, "SELECT 1").await?, "1");
+    scene.database.batch_execute(&format!("SELECT received_events_abort(1, 'overdue', {current})")).await?;
+    assert!(worker.batch_execute("COMMIT").await.is_err());
+    assert_eq!(words(&scene.database, "SELECT attempts, error FROM received_events").await?, "1 overdue");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_batch_has_the_first_event_of_each_free_key() -> Result<()> {
     let scene = Scene::start().await?;
     add(&scene, 3000, "CASE WHEN n % 7 > 0 THEN n * n % 1009 END").await?;

@@ -177,6 +177,9 @@ impl<'a, P: Publisher> Writer<'a, P> {
     /// Takes the server's position, and commits it if the stream is idle and that is due.
     pub(super) async fn keep_alive(&mut self, wal_end: Lsn, is_urgent: bool) -> Result<(), Ended> {
         self.unit.keep_alive(wal_end, is_urgent);
+        if self.unit.is_idle() && !self.has_in_flight() {
+            self.via.config.status.stream().set_idle(wal_end);
+        }
         let at_least_once = self.via.config.delivery == Delivery::AtLeastOnce;
         let is_due = self.unit.is_idle_due(Instant::now()) || (at_least_once && self.unit.is_idle());
         if is_due { self.commit().await } else { Ok(()) }

@@ -1,13 +1,12 @@
 //! The statements that `pillion dev` runs in one of its databases.
 
 use anyhow::Result;
+use pillion_cdc::internal::ownership::is_project_schema;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, TableName};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::CancellationToken;
-
-use crate::cli::init::SCHEMA;
 
 /// PostgreSQL's `FirstNormalObjectId`. The databases that `initdb` creates have lower OIDs.
 const FIRST_USER_OID: u32 = 16384;
@@ -220,7 +219,7 @@ impl Database {
 
     pub(super) async fn state_of(&self, table: &TableName) -> Result<TableState> {
         let is_awaited = if self.is_project {
-            &format!("nullif($1 <> '{SCHEMA}', false)")
+            if is_project_schema(&table.schema) { "NULL::boolean" } else { "true" }
         } else {
             "CASE WHEN to_regnamespace(quote_ident($1)) IS NULL OR ($1 = 'public' AND to_regnamespace('pillion_aside') IS NOT NULL) THEN true
                 ELSE (SELECT is_created FROM information_schema.pillion_dev_claimed WHERE name = $1 || '.' || $2) END"
@@ -281,12 +280,12 @@ impl Database {
     }
 }
 
-fn quoted(name: &str) -> String {
+pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// The token is cancelled when the connection ends.
-async fn connect(url: &str) -> Result<(Client, CancellationToken), tokio_postgres::Error> {
+pub(super) async fn connect(url: &str) -> Result<(Client, CancellationToken), tokio_postgres::Error> {
     let mut config: tokio_postgres::Config = url.parse()?;
     config.application_name("pillion").options("-c lock_timeout=500ms -c statement_timeout=30s");
     let (client, connection) = config.connect(NoTls).await?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use pillion_cdc::internal::ownership::is_project_schema;
 use pillion_cdc::internal::{former_connector, schedule_table, tolerate_migrations};
 use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName};
 
@@ -11,7 +12,6 @@ use super::database::{Database, TableState};
 use super::isolation::Isolation;
 use super::repair::Repair;
 use super::{PARTS, is_plain, subscription};
-use crate::cli::init::SCHEMA;
 use crate::config::{self, Configuration, Connector, Layers};
 use crate::embedded_postgres::EmbeddedPostgres;
 use crate::sidecar::Name;
@@ -21,7 +21,7 @@ pub(super) struct Plan {
     pub(super) isolation: Isolation,
     /// The embedded server's URL without a database.
     pub(super) server: String,
-    port: u16,
+    pub(super) port: u16,
     /// The databases on that server.
     pub(super) databases: Vec<String>,
     /// The addresses of the other databases.
@@ -103,8 +103,9 @@ impl Plan {
         let outboxes = Vec::from_iter(outboxes.map(ConnectorConfig::source));
         let outboxes = outboxes.iter().flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
         let has_variable = self.isolation.variables.values().any(|database| database == name);
-        let is_project = helpers.iter().all(|table| table.schema == SCHEMA)
-            && (has_variable || !helpers.is_empty() && outboxes.clone().all(|(table, _)| table.schema == SCHEMA))
+        let is_project = helpers.iter().all(|table| is_project_schema(&table.schema))
+            && (has_variable
+                || !helpers.is_empty() && outboxes.clone().all(|(table, _)| is_project_schema(&table.schema)))
             && (self.schedule.is_some() || connectors.iter().all(|it| it.section.is_some()));
         let mut database = Database::open(&self.server, name, is_project).await?;
         if let Some(Connector { section: None, config, .. }) = connectors.first_mut()
@@ -151,7 +152,7 @@ impl Plan {
     }
 }
 
-fn is_embedded(url: &PostgresUrl, port: u16) -> bool {
+pub(super) fn is_embedded(url: &PostgresUrl, port: u16) -> bool {
     url.port() == port && ["127.0.0.1", "localhost"].contains(&&*url.host())
 }
 

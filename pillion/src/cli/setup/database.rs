@@ -1,10 +1,10 @@
 //! Checks, prints and applies the setup of one database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use pillion_cdc::internal::backup::uses_slot;
-use pillion_cdc::internal::ownership::{Objects, publication_statements};
+use pillion_cdc::internal::ownership::{Objects, is_project_schema, is_service_schema, publication_statements};
 use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
 use pillion_cdc::internal::{
     former_connector, grants, is_from_debezium, joining_tables_with_rows, outbox_statements, schedule_statements,
@@ -16,9 +16,12 @@ use pillion_console::internal::problems::DatabaseUsers;
 
 pub(super) use crate::cli::configured::UNSET_HOST;
 use crate::cli::exposure::warn_of_exposure;
-use crate::cli::init::SCHEMA;
 use crate::cli::outbox::{capture_init, init};
 
+/// The default of `--worker-role`.
+pub(super) const OWNER_ROLE: &str = "pg_database_owner";
+
+#[derive(Clone)]
 pub(super) struct Database {
     /// If its variable is not set, the host is [`UNSET_HOST`] and the user is the name of that variable.
     pub(super) url: PostgresUrl,
@@ -30,6 +33,13 @@ pub(super) struct Database {
     pub(super) subscriptions: Vec<SubscriptionConfig>,
     /// Whether it has a replica set's membership record.
     pub(super) is_arbiter: bool,
+}
+
+/// A connector or a subscription of the database.
+struct Section<'a> {
+    kind: &'static str,
+    name: &'a str,
+    has_service_schema: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -59,6 +69,52 @@ impl Database {
         &mut all[index]
     }
 
+    /// The database without the sections of the other services that share it. `None` if no name belongs to it.
+    pub(super) fn only(&self, names: &[String]) -> Option<Self> {
+        let sections = self.sections();
+        let is_named = |section: &Section<'_>| names.iter().any(|name| name == section.name);
+        // A service may have given different names to its connector and its subscription.
+        let is_another_service = |section: &Section<'_>| {
+            let repeats_a_kind = sections.iter().any(|named| is_named(named) && named.kind == section.kind);
+            !is_named(section) && (repeats_a_kind || section.has_service_schema)
+        };
+        let others = Vec::from_iter(sections.iter().filter(|it| is_another_service(it)).map(|section| section.name));
+
+        let mut kept = self.clone();
+        kept.names.retain(|name| !others.contains(&name.as_str()));
+        kept.connectors.retain(|config| !others.contains(&self.name_of(config)));
+        kept.subscriptions.retain(|config| !others.contains(&config.name.as_str()));
+        self.names.iter().any(|name| names.contains(name)).then_some(kept)
+    }
+
+    /// The services that have a schema of their own in this database.
+    pub(super) fn sharing_services(&self) -> BTreeSet<&str> {
+        self.sections().iter().filter(|section| section.has_service_schema).map(|section| section.name).collect()
+    }
+
+    /// The connectors with their names.
+    pub(super) fn named_connectors(&self) -> impl Iterator<Item = (&str, &ConnectorConfig)> {
+        self.connectors.iter().map(|config| (self.name_of(config), config))
+    }
+
+    fn name_of(&self, config: &ConnectorConfig) -> &str {
+        self.connector_names.get(&config.slot).map_or("default", String::as_str)
+    }
+
+    fn sections(&self) -> Vec<Section<'_>> {
+        let connectors = self.named_connectors().map(|(name, config)| Section {
+            kind: if config.capture.is_enabled() { "tables" } else { "outbox" },
+            name,
+            has_service_schema: config.tables.iter().any(|table| is_service_schema(&table.schema)),
+        });
+        let subscriptions = self.subscriptions.iter().map(|config| Section {
+            kind: "subscription",
+            name: &config.name,
+            has_service_schema: is_service_schema(&config.table.schema),
+        });
+        connectors.chain(subscriptions).collect()
+    }
+
     pub(super) fn title(&self) -> String {
         self.names.join(" and ")
     }
@@ -68,7 +124,8 @@ impl Database {
         self.require_url()?;
         ensure!(grants::has_role(&self.url, roles.worker).await?, "--worker-role names no existing role; create it");
         let timers = self.connectors.iter().filter_map(schedule_table);
-        let is_project = timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| it.schema == SCHEMA);
+        let is_project =
+            timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| is_project_schema(&it.schema));
         for config in &self.connectors {
             let found = outbox::inspect(config, &roles.setup(config)).await?;
             let mut refusals = found.refusals;
@@ -76,8 +133,10 @@ impl Database {
                 Some(refusal) => refusals.push(refusal),
                 None => refusals.extend(skipped_rows(config).await?),
             }
-            for table in
-                config.tables.iter().filter(|table| is_from_debezium(config) || is_project && table.schema != SCHEMA)
+            for table in config
+                .tables
+                .iter()
+                .filter(|table| is_from_debezium(config) || is_project && !is_project_schema(&table.schema))
             {
                 if found.objects.contains(&(format!("table {table}"), false)) {
                     refusals.push(format!("{table} does not exist. Run the service's migration that creates it first"));
@@ -146,6 +205,13 @@ impl Database {
         if let Some(object) = self.objects().apply(&self.url).await?.first() {
             lines.push(format!(
                 "note    the database's owner does not own {object}, so it needs --no-owner to restore a dump, and an administrator for --clean"
+            ));
+        }
+        if !self.sharing_services().is_empty() && roles.worker == OWNER_ROLE {
+            let name = self.sharing_services().first().copied().unwrap_or_default();
+            lines.push(format!(
+                "note    the database's owner can use all of these tables. To give a service's own role only its tables, \
+                 run `pillion setup {name} --worker-role ROLE --apply` for each service"
             ));
         }
         Ok(lines)

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::checks::Verdict;
 use pillion_cdc::internal::subscription::{
-    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, event_types, offsets, queue,
+    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, WORKER_VERSION, event_types, offsets,
+    oldest_worker_version, queue,
 };
 use serde_json::{Value, json};
 
@@ -44,6 +45,8 @@ pub(crate) struct Inspection {
     queue: Result<Queue, SubscriptionError>,
     /// There are none if the database cannot be used.
     types: EventTypes,
+    /// The oldest version among the running workers, if one has noted its version.
+    worker_version: Option<u32>,
     /// `None` if the database cannot be used.
     offsets: Option<Result<Offsets, SubscriptionError>>,
     /// The failure that its process has reported.
@@ -84,13 +87,22 @@ impl Status {
 
 impl Inspection {
     pub(crate) async fn of(config: SubscriptionConfig, process: &Process) -> Self {
-        let read = async { Ok((queue(&config, 20).await?, event_types(&config).await?)) };
-        let (queue, types) = match read.await {
-            Ok((queue, types)) => (Ok(queue), types),
-            Err(error) => (Err(error), EventTypes::default()),
+        let read = async {
+            Ok((queue(&config, 20).await?, event_types(&config).await?, oldest_worker_version(&config).await?))
+        };
+        let (queue, types, worker_version) = match read.await {
+            Ok((queue, types, worker_version)) => (Ok(queue), types, worker_version),
+            Err(error) => (Err(error), EventTypes::default(), None),
         };
         let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
-        Self { failure: condition::of_subscription(&config, process).await, config, queue, types, offsets }
+        Self {
+            failure: condition::of_subscription(&config, process).await,
+            config,
+            queue,
+            types,
+            worker_version,
+            offsets,
+        }
     }
 
     /// Each with its check's name.
@@ -119,6 +131,7 @@ impl Inspection {
             false => ("table", Verdict::Passed, pending),
         }];
         findings.extend(of_handlers(queue, name));
+        findings.extend(self.worker_version.map(of_workers));
         findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
             Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
@@ -168,6 +181,7 @@ impl Inspection {
             "table": self.config.table.to_string(),
             "queue": self.queue.as_ref().ok(),
             "types": self.types.all,
+            "oldestWorkerVersion": self.worker_version,
             "partitions": offsets.map(|offsets| &offsets.partitions),
             "missingTopics": offsets.map(|offsets| &offsets.missing_topics),
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
@@ -194,7 +208,23 @@ fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)
     }
     if queue.is_outdated {
         let fix = format!("run `pillion subscription init {name} --apply`, or omit --apply to print a migration");
-        findings.push(("functions", Verdict::Warning, format!("they have an older revision; {fix}")));
+        findings.push((
+            "functions",
+            Verdict::Warning,
+            format!("they have an older revision, with which only older workers run; {fix}"),
+        ));
     }
     findings
+}
+
+fn of_workers(oldest_version: u32) -> (&'static str, Verdict, String) {
+    let worker = match oldest_version {
+        WORKER_VERSION.. => {
+            return ("workers", Verdict::Passed, "no running worker is older than the current one".into());
+        }
+        1 => "a running worker reports no version, like those of release 0.4.0".to_owned(),
+        _ => format!("a running worker has version {oldest_version}"),
+    };
+    let fix = "Unless you wrote it yourself, replace its file; see `pillion generate worker --help`";
+    ("workers", Verdict::Warning, format!("{worker}, so it is older than the current version {WORKER_VERSION}. {fix}"))
 }

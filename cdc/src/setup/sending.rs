@@ -1,0 +1,43 @@
+//! The SQL functions `emit`, `schedule` and `cancel`, which stand beside a project's outbox.
+
+use super::service::is_project_schema;
+use crate::postgres::TableName;
+use crate::postgres::quoting::{do_block, identifier, literal};
+
+/// The name and the parameters of each function.
+const FUNCTIONS: [(&str, &str); 3] = [
+    ("emit", "text, text, text, jsonb, text"),
+    ("schedule", "text, text, text, jsonb, timestamptz, text"),
+    ("cancel", "text, text, text"),
+];
+
+/// The functions have short names, so they exist only in a schema that belongs to pillion.
+fn has_functions(outbox: &TableName) -> bool {
+    is_project_schema(&outbox.schema) && outbox.name == "outbox"
+}
+
+/// The statement that creates the missing functions of this outbox, if it has any.
+pub(crate) fn create(outbox: &TableName) -> Option<String> {
+    let sql = include_str!("sending.sql").trim_end();
+    has_functions(outbox).then(|| sql.replace("{schema}", &outbox.schema))
+}
+
+/// The quoted and qualified names of its functions.
+pub(crate) fn names(outbox: &TableName) -> Vec<String> {
+    let functions = FUNCTIONS.iter().filter(|_| has_functions(outbox));
+    functions.map(|(name, _)| format!("{}.{name}", identifier(&outbox.schema))).collect()
+}
+
+/// Its functions with their parameters, which tell them from a service's own functions of the same names.
+pub(crate) fn signatures(outbox: &TableName) -> Vec<String> {
+    names(outbox).iter().zip(FUNCTIONS).map(|(name, (_, parameters))| format!("{name}({parameters})")).collect()
+}
+
+/// The statement that lets a role call the functions, even if the database denies new functions to PUBLIC.
+pub(crate) fn grant(outbox: &TableName, role: &str) -> Option<String> {
+    let grants = signatures(outbox).into_iter().map(|function| {
+        let exists = format!("to_regprocedure({}) IS NOT NULL", literal(&function));
+        format!("  IF {exists} THEN\n    GRANT EXECUTE ON FUNCTION {function} TO {};\n  END IF;\n", identifier(role))
+    });
+    has_functions(outbox).then(|| do_block(&format!("BEGIN\n{}END", String::from_iter(grants))))
+}
