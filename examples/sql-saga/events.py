@@ -248,8 +248,8 @@ class Worker:
                 with untraced(), ExitStack() as cleanup:
                     if aborted := work(cleanup.enter_context(closing(connect(self.url, self.schema)))):
                         aborted.add_done_callback(partial(_close, cleanup.pop_all()))
-            except psycopg.errors.UndefinedFunction as error:
-                log.error("run `pillion setup --apply` to update the SQL functions: %s", error.diag.message_primary)
+            except (psycopg.errors.UndefinedFunction, psycopg.errors.InvalidSchemaName) as error:
+                log.error("check EVENTS_SCHEMA, or run `pillion setup --apply`: %s", error.diag.message_primary)
                 time.sleep(1)
             except psycopg.Error as error:
                 log.warning("reconnecting in a second: %s", error)

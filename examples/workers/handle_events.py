@@ -384,8 +384,8 @@ def _reconnecting(using: str) -> Iterator[None]:
     try:
         yield
     except Error as error:
-        if getattr(error.__cause__, "sqlstate", getattr(error.__cause__, "pgcode", None)) == "42883":
-            log.error("run `pillion setup --apply` to update the SQL functions: %s", error)
+        if getattr(error.__cause__, "sqlstate", getattr(error.__cause__, "pgcode", None)) in ("42883", "3F000"):
+            log.error("check EVENTS_SCHEMA, or run `pillion setup --apply`: %s", error)
         else:
             log.warning("reconnecting in a second: %s", error)
         connections[using].close()

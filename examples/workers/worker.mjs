@@ -148,8 +148,8 @@ class Worker {
         await db.connect();
         await work(db);
       } catch (error) {
-        const isOutdated = error instanceof pg.DatabaseError && error.code === "42883";
-        console.error(`${isOutdated ? "run `pillion setup --apply` to update the SQL functions" : "reconnecting in a second"}: ${error}`);
+        const isMissing = error instanceof pg.DatabaseError && (error.code === "42883" || error.code === "3F000");
+        console.error(`${isMissing ? "check EVENTS_SCHEMA, or run `pillion setup --apply`" : "reconnecting in a second"}: ${error}`);
         await sleep(1000);
       }
       if (db) {

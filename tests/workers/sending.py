@@ -45,7 +45,7 @@ def check(pillion, language, folder):
         postgres.query(run([pillion, "generate", "test-tables"]))
         jdbc = f"jdbc:postgresql://127.0.0.1:{postgres.port}/postgres?user=postgres"
         run(command, {"DATABASE_URL": postgres.url, "JDBC_DATABASE_URL": jdbc})
-        found = postgres.query(EFFECTS).splitlines()
+        found = [effect for (effect,) in postgres.query(EFFECTS)]
     finally:
         postgres.program.process.send_signal(signal.SIGINT)
         postgres.stop()

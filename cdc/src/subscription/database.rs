@@ -216,8 +216,8 @@ impl<'a> Database<'a> {
         let statements = format!("SELECT pg_advisory_xact_lock({}); {sql}", crate::setup::LOCK);
         self.value(&statements).await.map_err(|error| match error {
             Fatal(reason) => Fatal(format!(
-                "cannot create or update {}: {reason}. Use an administrator's database URL, or name only the services that \
-                 need the setup. No other table may have that name",
+                "cannot create or update {}: {reason}. Use a role that owns it or may create tables there, and a name that \
+                 no other table has. To set up only a new service, name it in the command",
                 self.config.table
             )),
             other => other,

@@ -212,8 +212,8 @@ func (w *worker) keepConnected(ctx context.Context, failed *failure, work func(*
 			return
 		}
 		var refusal *pgconn.PgError
-		if errors.As(err, &refusal) && refusal.Code == "42883" {
-			log.Printf("run `pillion setup --apply` to update the SQL functions: %v", err)
+		if errors.As(err, &refusal) && (refusal.Code == "42883" || refusal.Code == "3F000") {
+			log.Printf("check EVENTS_SCHEMA, or run `pillion setup --apply`: %v", err)
 		} else {
 			log.Printf("reconnecting in a second: %v", err)
 		}

@@ -249,8 +249,8 @@ public final class Events {
                         db.setAutoCommit(false);
                         work.run(db);
                     } catch (SQLException error) {
-                        var isOutdated = "42883".equals(error.getSQLState());
-                        var action = isOutdated ? "run `pillion setup --apply` to update the SQL functions" : "reconnecting in a second";
+                        var isMissing = "42883".equals(error.getSQLState()) || "3F000".equals(error.getSQLState());
+                        var action = isMissing ? "check EVENTS_SCHEMA, or run `pillion setup --apply`" : "reconnecting in a second";
                         // A driver's error may quote the URL, which has the password.
                         LOG.log(Level.WARNING, action + ": " + error.toString().replace(url, "the JDBC URL"));
                         Thread.sleep(1000);

@@ -49,7 +49,8 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
     // Only pillion uses the rest of the file.
     let template = include_str!("../../../cdc/src/subscription/schema.sql").split("-- For pillion only").next();
     let template =
-        template.unwrap_or_default().replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql"));
+        template.unwrap_or_default().replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql"))
+            + include_str!("../../../cdc/src/subscription/workers.sql");
     for (index, part) in template.split(['{', '}']).enumerate() {
         sql += &match part.strip_prefix("table") {
             _ if index % 2 == 0 => part.to_owned(),

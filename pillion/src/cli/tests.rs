@@ -277,7 +277,18 @@ fn what_prints_something_prints_json_too() {
     let mut without = Vec::new();
     check(&CommandLine::whole(), "", &mut without);
     // Those that run on, and those that write a file's content.
-    let known = ["init", "run", "broker", "dev", "demo", "generate completions", "generate man"];
+    let known = [
+        "init",
+        "add service",
+        "run",
+        "broker",
+        "dev",
+        "demo",
+        "generate worker",
+        "generate test-tables",
+        "generate completions",
+        "generate man",
+    ];
     assert_eq!(without, known);
 }
 

@@ -157,6 +157,22 @@ async fn a_redelivery_respects_what_other_commands_do_after_its_count() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_warns_of_a_type_whose_handler_was_removed() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.produce("a1#1:Booked a2#2:Reserved").await?;
+    scene.until_received("a1 a2").await?;
+    scene.request("Booked,Reserved").await?;
+    scene.handle("Booked,Reserved").await?;
+    scene.run_workers("Reserved", "2 minutes").await?;
+
+    let command = scene.command("redeliver billing --all --dry-run").set(["subscription.billing.topics=orders"]);
+    let (code, _, warnings) = command.output().await?;
+    assert!(code == 0 && warnings.contains("no longer handle Booked") && !warnings.contains("Reserved"), "{warnings}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn republishing_names_the_redelivery() -> Result<()> {
     let scene = Scene::start().await?;
     let url = scene.postgres.url();

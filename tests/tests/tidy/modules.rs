@@ -74,6 +74,8 @@ const ORDERS: &[Order] = &[
             "spellings",
             "usage_error",
             "init",
+            "add",
+            "service_sections",
             "help",
             "client",
             "connectors",

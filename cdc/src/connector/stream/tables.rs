@@ -11,6 +11,7 @@ use crate::postgres::pgoutput::{Column, Operation, Relation};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::schemas::with_schemas;
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
+use crate::setup::service::is_service_schema;
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
 const TABLES_MAX: usize = 10_000;
@@ -145,7 +146,9 @@ impl Tables {
         let Some(table) = self.by_id.get_mut(&id) else { return };
         table.state = TableState::Classified(membership);
         let is_schedule = schedule.is_some_and(|name| name.to_string() == *table.name);
-        if membership == Membership::Other && table.layout.is_ok() && !is_schedule {
+        // The publications of `pillion dev` cover all tables, including those of the services that share the database.
+        let is_another_services = table.name.split_once('.').is_some_and(|(schema, _)| is_service_schema(schema));
+        if membership == Membership::Other && table.layout.is_ok() && !is_schedule && !is_another_services {
             tracing::warn!(table = %table.name, "the publication covers a table that is not in table.include.list; its rows are ignored");
         }
     }

@@ -4,7 +4,9 @@ use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{Choice, ExpiredTopic, Plan, Redelivered, Redelivery, TypeCounts};
+use pillion_cdc::internal::subscription::{
+    Choice, EventType, ExpiredTopic, Plan, Redelivered, Redelivery, TypeCounts, TypeState, event_types,
+};
 use serde_json::json;
 
 use super::{CommonFlags, only};
@@ -80,6 +82,7 @@ impl Redeliver {
         let config = only(with_access(layers, &self.access, &self.common.configuration.process())?)?;
         let choice = self.choice();
 
+        let types = event_types(&config).await?.all;
         let redelivery = Redelivery::prepare(&config, &choice).await?;
         let mut document = json!(redelivery.plan);
         let found: u64 = redelivery.plan.types.iter().map(|counts| counts.events).sum();
@@ -91,6 +94,8 @@ impl Redeliver {
         } else if is_asking {
             write_plan(&mut io::stderr().lock(), &redelivery.plan)?;
         }
+
+        warn_of_missing_handlers(&redelivery.plan, &types)?;
 
         let outcome = async {
             if self.dry_run || found == 0 && is_waiting {
@@ -138,6 +143,24 @@ impl Redeliver {
             ..Choice::default()
         }
     }
+}
+
+/// A rebuild would apply the other types without these events.
+fn warn_of_missing_handlers(plan: &Plan, types: &[EventType]) -> io::Result<()> {
+    let is_missing =
+        |name: &str| types.iter().any(|known| known.name == name && known.state == TypeState::HandlerMissing);
+    for TypeCounts { name, events, .. } in
+        plan.types.iter().filter(|counts| counts.events > 0 && is_missing(&counts.name))
+    {
+        writeln!(
+            io::stderr(),
+            "warning: the workers no longer handle {}, so its {} would be set aside, and later events would overtake \
+             them. Deploy its handler first.",
+            escaped(name),
+            counted(*events, "event")
+        )?;
+    }
+    Ok(())
 }
 
 fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
