@@ -117,8 +117,6 @@ AS $pillion$
 DECLARE
     -- The scan reads each row once, in chunks that double, and skips the keys that it has seen.
     chunk bigint := least(max_events, 200) + 30;
-    -- Slow retries would otherwise hold up all new events. The order of the function that takes every type is unchanged.
-    retry_penalty CONSTANT interval := CASE WHEN types IS NULL THEN interval '0' ELSE interval '1 minute' END;
     first_seq bigint;
     first_time timestamptz;
     next_seq bigint;
@@ -135,6 +133,8 @@ DECLARE
     locked record;
     contexts text[];
     taken bigint[] := ARRAY[]::bigint[];
+    -- An assignment costs less than PERFORM. Each transaction also prepares an expression again when it first reaches it.
+    unused text;
 BEGIN
     IF current_setting('pillion.has_requested', true) = 'on' THEN
         RAISE 'this transaction has requested event types' USING HINT = 'Commit the request before you take an event.';
@@ -174,7 +174,8 @@ BEGIN
             seqs || array_agg(h.seq) FILTER (WHERE h.is_due),
             groups || array_agg(CASE WHEN h.taken_age IS NOT NULL THEN NULL WHEN h.retry_at IS NULL THEN 0
                 WHEN h.attempts <= 1 THEN 1 ELSE -h.seq END) FILTER (WHERE h.is_due),
-            ready_times || array_agg(coalesce(h.retry_at + retry_penalty, h.received_at)) FILTER (WHERE h.is_due),
+            ready_times || array_agg(coalesce(h.retry_at + CASE WHEN types IS NULL THEN interval '0' ELSE '1 minute' END, h.received_at))
+                FILTER (WHERE h.is_due),
             ages || array_agg(coalesce(h.taken_age, h.written_age)) FILTER (WHERE h.is_due)
         INTO is_last, next_seq, seen, seqs, groups, ready_times, ages
         FROM (
@@ -201,6 +202,7 @@ BEGIN
         END IF;
         -- Events run in the order in which they became ready. A rolled-back one loses a minute, and also yields to all that
         -- were waiting when it was taken. Its batch is halved, which separates a bad event from the others.
+        -- If the caller names its types, a retry loses a minute too, so that slow failures do not hold up new events.
         FOR head IN
             SELECT h.id, array_agg(h.seq ORDER BY h.ready_at, h.seq) AS seqs, CASE WHEN h.id IS NOT NULL THEN min(h.ready_at)
                 WHEN max(h.age) > max(max(h.age)) FILTER (WHERE h.id IS NOT NULL) OVER ()
@@ -240,13 +242,15 @@ BEGIN
         IF current_setting('pillion.has_taken', true) = 'on' THEN
             contexts := contexts || current_setting('pillion.taken_context', true);
         END IF;
-        PERFORM set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true);
-        -- The second setting outlasts the transaction only if that commits.
-        PERFORM set_config('pillion.has_taken', 'on', true), set_config('pillion.taken', '{table} ' || taken::text, false);
-        IF current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
-            OR cardinality(taken) > 1 AND current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*limit\M'
-        THEN
-            RAISE WARNING 'the events that this query filters out are deleted too' USING HINT = 'Handle every event that you take.';
+        -- The last setting outlasts the transaction only if that commits.
+        unused := set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true)
+            || set_config('pillion.has_taken', 'on', true) || set_config('pillion.taken', '{table} ' || taken::text, false);
+        IF cardinality(taken) > 1 OR current_query() ILIKE ANY (ARRAY['%where%', '%offset%']) THEN
+            IF current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*(as\s+)?(\w+\s+)?(where|offset)\M'
+                OR cardinality(taken) > 1 AND current_query() ~* '_take(_types)?"?\s*\([^()]*\)\s*limit\M'
+            THEN
+                RAISE WARNING 'the events that this query filters out are deleted too' USING HINT = 'Handle every event that you take.';
+            END IF;
         END IF;
     ELSIF row_security_active('{table}') THEN
         IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = to_regclass('{table}')) THEN
@@ -254,7 +258,11 @@ BEGIN
         END IF;
     END IF;
     -- An idle caller writes the time only after another worker's request. A role may have only the older privileges.
-    IF types IS NULL AND has_sequence_privilege('{table_take_time}', 'UPDATE') THEN
+    IF types IS NOT NULL THEN
+        RETURN;
+    ELSIF has_sequence_privilege('{table_take_time}', 'UPDATE') AND (cardinality(taken) > 0
+        AND pg_sequence_last_value('{table_take_time}') >= date_part('epoch', clock_timestamp())) IS NOT TRUE
+    THEN
         PERFORM setval('{table_take_time}', ceil(extract(epoch FROM clock_timestamp()))::bigint) FROM {table_take_time}
         WHERE to_timestamp(last_value) < CASE WHEN cardinality(taken) > 0 THEN clock_timestamp()
             ELSE (SELECT requested_at FROM {table_workers}) END;
