@@ -4,6 +4,7 @@ It sends and handles events with psycopg 3. For traces, start the service with `
 """
 
 import contextvars
+import faulthandler
 import importlib
 import inspect
 import json
@@ -162,6 +163,7 @@ class Worker:
         self.url = self.url or os.environ["DATABASE_URL"]
         self.done: Future[None] = Future()  # It has an exception if the worker has ended by itself.
         self._ready: Future[None] = Future()
+        self._process_id: int | None = None
         self._stop_at = math.inf
         self._poll_seconds = 0.2
         self._wake = threading.Event()
@@ -173,7 +175,9 @@ class Worker:
 
     def start(self) -> "Worker":
         """Returns once the worker has reached its database, or after five seconds. It keeps trying either way."""
-        self.done.set_running_or_notify_cancel()
+        if self._process_id is not None:
+            raise RuntimeError("a worker can be started only once")
+        self._process_id = os.getpid()
         _spawn(self._supervise)
         wait([self._ready, self.done], HEARTBEAT_SECONDS, "FIRST_COMPLETED")
         return self
@@ -181,7 +185,8 @@ class Worker:
     def stop(self) -> None:
         """Waits for running handlers, and rolls them back after `stop_timeout`."""
         self._begin_stop()
-        if self.done.running() or self.done.done():
+        # A forked child has none of the worker's threads.
+        if self._process_id == os.getpid():
             self.done.result()
 
     def __enter__(self) -> "Worker":  # noqa: PYI034 (Python 3.10 has no Self.)
@@ -196,19 +201,6 @@ class Worker:
     def _run_on_main_thread(self) -> None:
         """Lends the main thread to the handlers, because a signal can interrupt them only there."""
         thread = self._lent_thread = _HandlerThread(is_main=True)
-        previous = {number: signal.signal(number, self._begin_stop) for number in (signal.SIGINT, signal.SIGTERM)}
-        if hasattr(signal, "SIGURG"):
-            previous[signal.SIGURG] = signal.signal(signal.SIGURG, thread.raise_if_interrupted)
-        # A handler that hangs in C code keeps Python from running the functions above.
-        reader, writer = socket.socketpair()
-        writer.setblocking(False)
-        previous_descriptor = signal.set_wakeup_fd(writer.fileno())
-
-        def watch_signals() -> None:
-            with reader:
-                while numbers := reader.recv(64):
-                    if signal.SIGINT in numbers or signal.SIGTERM in numbers:
-                        self._begin_stop()
 
         def release_main_thread(_: Future[None]) -> None:
             thread.close()
@@ -216,26 +208,30 @@ class Worker:
                 log.error("exiting, because a handler blocks the main thread")
                 os._exit(1 if self._error else 0)
 
-        _spawn(watch_signals)
-        self.done.add_done_callback(release_main_thread)
-        _spawn(self._supervise)
-        thread.run()
-        wait([self.done])
-        signal.set_wakeup_fd(previous_descriptor)
-        writer.close()
-        for number, handler in previous.items():
-            signal.signal(number, handler or signal.SIG_DFL)
+        with _handling_signals(self._begin_stop, thread.raise_if_interrupted):
+            self.done.add_done_callback(release_main_thread)
+            _spawn(self._supervise)
+            _spawn(self._exit_if_frozen)
+            thread.run()
+            wait([self.done])
+
+    def _exit_if_frozen(self) -> None:
+        """A handler that keeps Python's global lock stops all threads. The timer of faulthandler does not need that lock."""
+        while not self.done.done():
+            faulthandler.dump_traceback_later(min(self.time_limit, 1e6) + 10, exit=True, file=2)
+            wait([self.done], 1)
+        faulthandler.cancel_dump_traceback_later()
 
     def _supervise(self) -> None:
-        _spawn(self._keep_connected, self._send_heartbeats, [])
+        threads = [_spawn(self._keep_connected, self._send_heartbeats, [])]
         while self._stop_at == math.inf and not self._ready.done():
             wait([self._ready], 0.1)
-        slots = [_spawn(self._run_slot, None if index else self._lent_thread) for index in range(self.concurrency)]
+        threads += [_spawn(self._run_slot, None if index else self._lent_thread) for index in range(self.concurrency)]
         while self._stop_at == math.inf:
             time.sleep(0.1)
         self._wake.set()
-        for slot in slots:
-            slot.join(self._stop_at + 1.5 - time.monotonic())
+        for thread in threads:
+            thread.join(self._stop_at + 1.5 - time.monotonic())
         if self._error:
             self.done.set_exception(self._error)
         else:
@@ -272,7 +268,7 @@ class Worker:
         if not self._ready.done():
             self._ready.set_result(None)
         while self._stop_at == math.inf:
-            if list(db.notifies(timeout=0.5, stop_after=1)):
+            if list(db.notifies(timeout=0.2, stop_after=1)):
                 self._wake.set()
             _send_heartbeat_if_due(db, self.handlers)
 
@@ -335,6 +331,43 @@ class Worker:
             self._fail(RuntimeError(f"{ABANDONED_MAX} handlers hang. Give their calls a timeout, and restart"))
 
 
+@contextmanager
+def _handling_signals(stop: Callable[..., None], interrupt: Callable[..., None]) -> Iterator[None]:
+    """Calls `stop` on SIGINT and SIGTERM, and `interrupt` on SIGURG. A forked child gets the earlier handlers back."""
+    stopping = {signal.SIGINT, signal.SIGTERM}
+    previous = {number: signal.signal(number, stop) for number in stopping}
+    # A handler that hangs in C code keeps Python from calling `stop`, so a thread watches for the signals too.
+    reader, writer = socket.socketpair()
+    writer.setblocking(False)
+    previous_descriptor = signal.set_wakeup_fd(writer.fileno())
+
+    def watch() -> None:
+        with reader:
+            while numbers := reader.recv(64):
+                if stopping.intersection(numbers):
+                    stop()
+
+    def restore() -> None:
+        if previous:
+            signal.set_wakeup_fd(previous_descriptor)
+        while previous:
+            number, handler = previous.popitem()
+            signal.signal(number, handler or signal.SIG_DFL)
+
+    if os.name == "posix":
+        previous[signal.SIGURG] = signal.signal(signal.SIGURG, interrupt)
+        # The signals are blocked until the child has stopped reporting them to its parent's socket.
+        unblock = partial(signal.pthread_sigmask, signal.SIG_UNBLOCK, stopping)
+        os.register_at_fork(after_in_child=restore, before=partial(signal.pthread_sigmask, signal.SIG_BLOCK, stopping))
+        os.register_at_fork(after_in_child=unblock, after_in_parent=unblock)
+    _spawn(watch)
+    try:
+        yield
+    finally:
+        restore()
+        writer.close()
+
+
 class _Interrupted(BaseException):
     """Raised in a handler whose attempt was aborted. A handler's `except Exception` does not catch it."""
 
@@ -361,7 +394,7 @@ class _HandlerThread:
 
     def interrupt(self) -> None:
         self._is_interrupted = True
-        if self._is_main and hasattr(signal, "SIGURG"):
+        if self._is_main and os.name == "posix":
             signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGURG)
 
     def raise_if_interrupted(self, *_: object) -> None:

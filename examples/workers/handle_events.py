@@ -4,6 +4,7 @@ It belongs in APP/management/commands. `manage.py handle_events` calls the handl
 as {"OrderPlaced": "shop.handlers.charge"}. For traces, start it with `opentelemetry-instrument`.
 """
 
+import faulthandler
 import inspect
 import json
 import logging
@@ -122,13 +123,20 @@ class Command(BaseCommand):
             worker = Worker(using=options["database"], **limits)
         except ValueError as error:
             raise CommandError(error) from error
-        if threading.current_thread() is threading.main_thread():
-            for number in (signal.SIGINT, signal.SIGTERM):
-                signal.signal(number, worker._begin_stop)
+        if threading.current_thread() is not threading.main_thread():
+            worker.start().done.result()
+            return
+
+        for number in (signal.SIGINT, signal.SIGTERM):
+            previous = signal.signal(number, worker._begin_stop)
+            if os.name == "posix":
+                os.register_at_fork(after_in_child=partial(signal.signal, number, previous or signal.SIG_DFL))
         worker.start()
-        # Python runs a signal's handler only when the main thread wakes up.
+        # A handler that keeps Python's global lock stops all threads. The timer of faulthandler does not need that lock.
         while not worker.done.done():
-            wait([worker.done], 0.2)
+            faulthandler.dump_traceback_later(min(worker.time_limit, 1e6) + 10, exit=True, file=2)
+            wait([worker.done], 1)
+        faulthandler.cancel_dump_traceback_later()
         worker.done.result()
 
 
@@ -160,6 +168,7 @@ class Worker:
         }
         self.done: Future[None] = Future()  # It has an exception if the worker has ended by itself.
         self._ready: Future[None] = Future()
+        self._process_id: int | None = None
         self._stop_at = math.inf
         self._wake = threading.Event()
         self._idle = threading.Lock()
@@ -168,7 +177,9 @@ class Worker:
 
     def start(self) -> "Worker":
         """Returns once the worker has reached its database, or after five seconds. It keeps trying either way."""
-        self.done.set_running_or_notify_cancel()
+        if self._process_id is not None:
+            raise RuntimeError("a worker can be started only once")
+        self._process_id = os.getpid()
         self._spawn(self._supervise)
         wait([self._ready, self.done], HEARTBEAT_SECONDS, "FIRST_COMPLETED")
         return self
@@ -176,7 +187,8 @@ class Worker:
     def stop(self) -> None:
         """Waits for running handlers, and rolls them back after `stop_timeout`."""
         self._begin_stop()
-        if self.done.running() or self.done.done():
+        # A forked child has none of the worker's threads.
+        if self._process_id == os.getpid():
             self.done.result()
 
     def __enter__(self) -> "Worker":  # noqa: PYI034 (Python 3.10 has no Self.)
@@ -194,11 +206,15 @@ class Worker:
         self._begin_stop()
 
     def _spawn(self, function: Callable[[], None]) -> threading.Thread:
-        """Django gives each thread its own connections."""
+        """Django gives each thread its own connections. They bypass its pool, which hanging handlers would exhaust."""
 
         def run() -> None:
             _worker.set(self)
             try:
+                for connection in connections.all():
+                    options = {**connection.settings_dict["OPTIONS"]}
+                    options.pop("pool", None)
+                    connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
                 with untraced():
                     function()
             except BaseException as error:  # noqa: BLE001 (`done` reports it.)
@@ -276,11 +292,10 @@ class Worker:
         return None
 
     def _record(self, failure: Failure | None) -> None:
-        """The rollback has returned the event. This delays its key, while other keys continue."""
+        """Records a failure that the handler's own connection could not."""
         while failure and time.monotonic() < self._stop_at + 1.5:
             with _reconnecting(self.using):
-                with _read_committed(self.using):
-                    query(f"SELECT {_schema()}.received_events_abort(%s, %s, %s)", *failure)
+                _record_failure(failure, self.using)
                 failure = None
                 connections[self.using].close()
 
@@ -300,9 +315,17 @@ class Worker:
 
 def _run_attempts(attempts: "queue.SimpleQueue[_Attempt | None]") -> None:
     while attempt := attempts.get():
+        using = attempt.worker.using
         try:
-            with _reconnecting(attempt.worker.using):
+            with _reconnecting(using):
                 attempt.run()
+                if attempt.failure:
+                    _record_failure(attempt.failure, using)
+                    attempt.failure = None
+                # Django does the same after each request, so that a broken connection is opened again.
+                for connection in connections.all():
+                    if connection.alias != using:
+                        connection.close_if_unusable_or_obsolete()
         finally:
             attempt.result.set_result(attempt.event is not None)
 
@@ -369,6 +392,12 @@ class _Attempt:
             self._span.set_status(trace.StatusCode.ERROR, reason)
             self._span.end()
         return (self.event["seq"], reason, self.event["attempt"])
+
+
+def _record_failure(failure: Failure, using: str) -> None:
+    """The rollback has returned the event. This delays its key, while other keys continue."""
+    with _read_committed(using):
+        query(f"SELECT {_schema()}.received_events_abort(%s, %s, %s)", *failure)
 
 
 @contextmanager

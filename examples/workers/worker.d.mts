@@ -12,13 +12,18 @@ export interface Event {
   tracingspancontext: string | null;
   /** The number of earlier failures. */
   attempts?: number;
+  /** It is aborted when the worker has ended the attempt, so pass it to calls such as `fetch`. */
+  signal?: AbortSignal;
 }
 
+/** Only queries on `db` share the event's transaction. */
+export type Handler = (db: pg.Client, event: Event) => Promise<unknown>;
+
 /**
- * Only queries on `db` share the event's transaction. `signal` is aborted when the attempt has been rolled back, so pass
- * it to calls such as `fetch`.
+ * A handler for each event type, or for the topic of events without a type. Events of other types are set aside until a
+ * worker has a handler for them.
  */
-export type Handler = (db: pg.Client, event: Event, context: { signal: AbortSignal }) => Promise<unknown> | void;
+export type Handlers = Record<string, (db: pg.Client, event: Event) => unknown>;
 
 /** The caller's transaction: a client of node-postgres, TypeORM's manager, or the client that Prisma's `$transaction` passes. */
 export type Database =
@@ -67,17 +72,14 @@ export function schedule(
 /** Deletes a key's scheduled events of this type. Returns false if there are none, as after they were sent. */
 export function cancel(db: Database, aggregate: string, key: string | null, type: string, options?: SendOptions): Promise<boolean>;
 
-/**
- * Handles events until SIGINT or SIGTERM. `handlers` has a function for each event type, or for the topic of events
- * without a type. Events of other types are set aside until a worker has a handler for them.
- */
-export function serve(handlers: Record<string, Handler>, options?: WorkerOptions): Promise<void>;
+/** Handles events until SIGINT or SIGTERM. */
+export function serve(handlers: Handlers, options?: WorkerOptions): Promise<void>;
 
 /**
  * Like `serve`, but for a process that has other work. It ignores signals. It resolves once the worker has reached its
  * database, or after five seconds, and the worker keeps trying either way.
  */
-export function start(handlers: Record<string, Handler>, options?: WorkerOptions): Promise<RunningWorker>;
+export function start(handlers: Handlers, options?: WorkerOptions): Promise<RunningWorker>;
 
 /**
  * Makes the current span the parent of the events that this transaction sends or schedules without `emit`. Outside a

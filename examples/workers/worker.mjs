@@ -1,7 +1,9 @@
 // Pillion's worker for Node.js, version 2. `pillion generate worker node` writes this file, so do not edit it.
 // It sends and handles events with node-postgres. worker.d.mts documents its functions and has their types.
 // For traces, start the service with `node --require @opentelemetry/auto-instrumentations-node/register`.
+import { url as debuggerUrl } from "node:inspector";
 import { setTimeout as sleep } from "node:timers/promises";
+import { Worker as Thread } from "node:worker_threads";
 import pg from "pg";
 
 const VERSION = 2;
@@ -10,7 +12,7 @@ const HEARTBEAT_MS = 5000;
 const ABANDONED_MAX = 10; // The number of hanging handlers at which a worker ends.
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** @import { Database, Event, Handler, SendOptions, WorkerOptions } from "./worker.mjs" */
+/** @import { Database, Event, Handlers, SendOptions, WorkerOptions } from "./worker.mjs" */
 /** @typedef {[seq: string, reason: string, attempt: string]} Failure */
 
 const otel = await import("@opentelemetry/api").catch(() => undefined);
@@ -52,9 +54,11 @@ export async function serve(handlers, options) {
   const worker = new Worker(handlers, options);
   const stop = () => worker.beginStop();
   for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, stop);
+  const stopWatching = killIfFrozen(worker.timeLimitMs / 1000 + 10);
   try {
     await worker.done;
   } finally {
+    stopWatching();
     for (const signal of ["SIGINT", "SIGTERM"]) process.off(signal, stop);
     // A hanging handler may keep the process alive.
     setTimeout(() => worker.abandoned.size > 0 && process.exit(worker.error ? 1 : undefined), 1000).unref();
@@ -90,7 +94,7 @@ class Worker {
   #hasMissedWake = false;
 
   /**
-   * @param {Record<string, Handler>} handlers
+   * @param {Handlers} handlers
    * @param {WorkerOptions} options
    */
   constructor(handlers, { url = process.env.DATABASE_URL, schema = SCHEMA, concurrency = 1, timeLimitMs = 60_000, stopTimeoutMs = 8000 } = {}) {
@@ -141,7 +145,13 @@ class Worker {
       /** @type {pg.Client | undefined} */
       let db;
       try {
-        db = new pg.Client({ connectionString: this.url, connectionTimeoutMillis: 10_000, keepAlive: true, keepAliveInitialDelayMillis: 15_000 });
+        db = new pg.Client({
+          connectionString: this.url,
+          connectionTimeoutMillis: 10_000,
+          // This bounds the worker's own queries. It never ends a handler's query before the time limit does.
+          query_timeout: Math.min(this.timeLimitMs + 60_000, TIMER_MS_MAX),
+          keepAlive: true,
+        });
         db.on("error", () => {}); // The next query reports it.
         schemas.set(db, this.schema);
         this.#connections.add(db);
@@ -240,7 +250,7 @@ class Worker {
 
     const handleAndCommit = async () => {
       await shareTraceContext(db);
-      await this.handlers[name](db, event, { signal: controller.signal });
+      await this.handlers[name](db, Object.defineProperty(event, "signal", { value: controller.signal }));
       // A handler that blocks the event loop delays the timer too.
       if (performance.now() > deadline) throw new Error(overdue);
       const { command } = await untraced(() => db.query("COMMIT"));
@@ -268,10 +278,35 @@ class Worker {
     this.abandoned.add(handling);
     await within(200, handling.catch(() => {}).then(() => this.abandoned.delete(handling)));
     if (this.abandoned.size >= ABANDONED_MAX && !this.#isStopping) {
-      this.error = new Error(`${ABANDONED_MAX} handlers hang. Give their calls the handler's signal or a timeout, and restart`);
+      this.error = new Error(`${ABANDONED_MAX} handlers hang. Give their calls the event's signal or a timeout, and restart`);
       this.beginStop();
     }
   }
+}
+
+/**
+ * A handler that blocks the event loop also blocks the time limit and the signals, so another thread watches the loop.
+ * @param {number} seconds
+ * @returns {() => void} A function that ends the watch.
+ */
+function killIfFrozen(seconds) {
+  const silence = new Int32Array(new SharedArrayBuffer(4));
+  const watch = `
+    const { silence, seconds } = require("node:worker_threads").workerData;
+    setInterval(() => {
+      if (Atomics.add(silence, 0, 1) < seconds) return;
+      require("node:fs").writeSync(2, "exiting, because a handler has blocked the event loop for " + seconds + " s\\n");
+      process.kill(process.pid, "SIGKILL");
+    }, 1000);`;
+  // A debugger's breakpoint blocks the loop too.
+  if (debuggerUrl()) return () => {};
+  const thread = new Thread(watch, { eval: true, workerData: { silence, seconds }, execArgv: [], env: {} });
+  thread.on("error", (error) => console.error(`cannot watch the event loop: ${error}`));
+  const timer = setInterval(() => Atomics.store(silence, 0, 0), 1000);
+  return () => {
+    clearInterval(timer);
+    void thread.terminate();
+  };
 }
 
 /**

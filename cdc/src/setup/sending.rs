@@ -1,8 +1,9 @@
 //! The SQL functions `emit`, `schedule` and `cancel`, which stand beside a project's outbox.
 
 use super::service::is_project_schema;
-use crate::postgres::TableName;
+use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, identifier, literal};
+use crate::postgres::{Control, ControlError, TableName};
 
 /// The name and the parameters of each function.
 const FUNCTIONS: [(&str, &str); 3] = [
@@ -40,4 +41,22 @@ pub(crate) fn grant(outbox: &TableName, role: &str) -> Option<String> {
         format!("  IF {exists} THEN\n    GRANT EXECUTE ON FUNCTION {function} TO {};\n  END IF;\n", identifier(role))
     });
     has_functions(outbox).then(|| do_block(&format!("BEGIN\n{}END", String::from_iter(grants))))
+}
+
+/// The functions that the connector's outboxes should have, but that do not exist.
+///
+/// # Errors
+/// When the database cannot be queried.
+pub async fn missing_sending_functions(config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
+    let outboxes = config.tables.iter().filter(|table| !config.capture.is_enabled() && has_functions(table));
+    let mut missing = Vec::new();
+    for outbox in outboxes {
+        let query = "select array(select proname::text from pg_proc p join pg_namespace n on n.oid = pronamespace
+            where nspname = $1 and proname in ('emit', 'schedule', 'cancel'))";
+        let control = Control::connect(&config.postgres).await?;
+        let found: Vec<String> = control.client().query_one(query, &[&outbox.schema]).await?.try_get(0)?;
+        let absent = FUNCTIONS.iter().filter(|(name, _)| !found.iter().any(|existing| existing == name));
+        missing.extend(absent.map(|(name, _)| format!("{}.{name}", outbox.schema)));
+    }
+    Ok(missing)
 }

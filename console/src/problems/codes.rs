@@ -138,7 +138,7 @@ codes! {
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Replace its worker with the one from `pillion generate worker python`, or that of your language, which gives each handler a time limit.";
     FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
         "An earlier release installed the subscription's functions. They keep working.",
-        "Run `pillion subscription init NAME --apply` as their owner or an administrator, or omit `--apply` to print a migration.";
+        "As their owner or an administrator, run `pillion setup NAME --apply` in a project, and otherwise `pillion subscription init NAME --apply`. Omit `--apply` to print a migration.";
     OUTBOX_SHARED = "outbox-shared", Warning, "its events are published twice",
         "Two connectors publish the same outbox into the same topics. Subscriptions skip the repeats, but Kafka consumers receive them.",
         "Remove one of the connectors, or give each service its own schema, as in docs/services.md.";

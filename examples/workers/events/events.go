@@ -359,7 +359,7 @@ func (w *worker) attempt(tx pgx.Tx, event Event, attempt int64, failed *failure)
 	}
 
 	log.Printf("event %d failed: %v", event.Seq, err)
-	reason := strings.ToValidUTF8(strings.ReplaceAll(err.Error(), "\x00", ""), "?")
+	reason := strings.ToValidUTF8(strings.ReplaceAll(fmt.Sprint(err), "\x00", ""), "?")
 	span.RecordError(errors.New(reason))
 	span.SetStatus(codes.Error, reason)
 	*failed = failure{event.Seq, attempt, reason}

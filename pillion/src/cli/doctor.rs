@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_cdc::internal::{inspect_schedule, letters};
+use pillion_cdc::internal::{inspect_schedule, letters, missing_sending_functions};
+use pillion_cdc::{ConnectorConfig, ReplicaSetTable};
 use pillion_console::internal::TraceAdvice;
 use pillion_console::internal::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
 use serde_json::{Value, json};
@@ -185,6 +185,9 @@ async fn of_connector(
         });
         lines.extend(found.into_iter().map(Line::of));
     }
+    if failed.is_empty() {
+        lines.extend(of_sending_functions(name, config).await);
+    }
     if failed.is_empty()
         && let Some(problem) = of_letters(name, &letters::count(config, &[]).await.map_err(|error| error.to_string()), None, 0)
         // Only the process knows the time after which a letter is critical.
@@ -196,6 +199,16 @@ async fn of_connector(
     }
     lines.iter().for_each(show);
     findings.iter().map(line).chain(lines).collect()
+}
+
+async fn of_sending_functions(name: &str, config: &ConnectorConfig) -> Option<Line> {
+    let missing = missing_sending_functions(config).await.ok().filter(|missing| !missing.is_empty())?.join(", ");
+    let fix = format!("Run `pillion setup {name} --apply` with an administrator's database URL");
+    Some(Line::new(
+        "functions",
+        Verdict::Warning,
+        format!("the current workers need {missing}, which do not exist. {fix}"),
+    ))
 }
 
 async fn of_subscription(config: SubscriptionConfig, process: &Process, report: &Report) -> Vec<Line> {

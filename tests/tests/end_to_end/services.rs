@@ -115,6 +115,34 @@ async fn services_share_a_database_and_each_role_gets_only_its_own_schema() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_first_service_keeps_its_schema_to_itself_when_another_joins_its_database() -> Result<()> {
+    let project = Project::new("init").await?;
+    project.command("postgres", "add service crm --receive nothing --one-database").succeed().await?;
+    let refusal = project.command("postgres", "setup --worker-role crm --apply").fail().await?;
+    assert!(refusal.contains("one role the tables of app and crm"), "{refusal}");
+    project.command("postgres", "setup --apply").succeed().await?;
+    project.set_up("crm").await?;
+    assert_eq!(project.schemas_of("crm").await?, "pillion_crm");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_the_setup_that_gives_an_earlier_project_the_functions_for_sending() -> Result<()> {
+    let project = Project::new("init crm --one-database").await?;
+    project.set_up("crm").await?;
+    project.admin.batch_execute("DROP FUNCTION pillion_crm.emit, pillion_crm.schedule, pillion_crm.cancel").await?;
+    let _running = project.command("relay", "run").start().await?;
+
+    let (_, findings, _) = project.command("relay", "doctor").output().await?;
+    assert!(
+        findings.contains("need pillion_crm.emit") && findings.contains("`pillion setup crm --apply`"),
+        "{findings}"
+    );
+    project.command("postgres", "setup crm --apply").succeed().await?;
+    project.send("crm").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_removed_service_leaves_the_others_in_its_database() -> Result<()> {
     let project = Project::new("init crm --one-database").await?;
     let file = project.folder.path().join("pillion.toml");

@@ -29,8 +29,8 @@ python | django)
     flock 9
     [[ -x $venv/bin/pip ]] || python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
-      ${libraries:+"SQLAlchemy[asyncio]==2.1.10" asyncpg psycopg-pool psycopg2-binary} \
-      --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary]' >&2
+      ${libraries:+"SQLAlchemy[asyncio]==2.1.10" asyncpg psycopg2-binary} \
+      --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary,pool]' >&2
   ) 9>"$built/lock"
   words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$file")
   ;;

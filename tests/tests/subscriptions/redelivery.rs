@@ -166,8 +166,7 @@ async fn a_rebuild_warns_of_a_type_whose_handler_was_removed() -> Result<()> {
     scene.handle("Booked,Reserved").await?;
     scene.run_workers("Reserved", "2 minutes").await?;
 
-    let command = scene.command("redeliver billing --all --dry-run").set(["subscription.billing.topics=orders"]);
-    let (code, _, warnings) = command.output().await?;
+    let (code, _, warnings) = scene.command("redeliver billing --all --dry-run").output().await?;
     assert!(code == 0 && warnings.contains("no longer handle Booked") && !warnings.contains("Reserved"), "{warnings}");
     Ok(())
 }

@@ -78,6 +78,7 @@ async fn check(language: &str, file: &str) -> Result<()> {
     survives_faults(&service).await.context("survives_faults")?;
     aborts_hanging_handlers(&service).await.context("aborts_hanging_handlers")?;
     exits_if_too_many_handlers_hang(&service).await.context("exits_if_too_many_handlers_hang")?;
+    exits_if_a_handler_freezes(&service).await.context("exits_if_a_handler_freezes")?;
     handles_several_keys_and_stops(&service).await.context("handles_several_keys_and_stops")?;
     shares_a_process(&service).await.context("shares_a_process")
 }
@@ -165,7 +166,7 @@ async fn deploys_in_any_order(service: &Service) -> Result<()> {
 
         scene.database.batch_execute("UPDATE received_events_types SET requested_at = NULL").await?;
         let requested = "SELECT name FROM received_events_types WHERE requested_at IS NOT NULL ORDER BY name";
-        scene.until(requested, "Block Hang Nothing OrderPlaced Remind").await?;
+        scene.until(requested, "Block Freeze Hang Nothing OrderPlaced Remind").await?;
         let findings = scene.configured("doctor", &[]).succeed().await?;
         ensure!(findings.contains("no running worker is older"), "{findings}");
         Ok(())
@@ -235,6 +236,19 @@ async fn exits_if_too_many_handlers_hang(service: &Service) -> Result<()> {
         ensure!(worker.ended().await?.code() == Some(1), "the worker's exit does not report a failure");
         worker.log_with("10 handlers hang").await?;
         scene.until("SELECT count(*), min(attempts) > 0 FROM received_events; TABLE outbox", "5 t").await
+    };
+    outcome.await.with_context(|| worker.log())
+}
+
+/// After a signal, it ends even if the handler keeps the process's other threads from running.
+async fn exits_if_a_handler_freezes(service: &Service) -> Result<()> {
+    let (scene, pooler) = scene_with(records("10:Freeze")).await?;
+    let mut worker = service.start(&pooler, &["TIME_LIMIT=2"])?;
+    let outcome = async {
+        scene.until("SELECT xmax <> '0' OR attempts > 0 FROM received_events", "t").await?;
+        worker.signal(Signal::TERM)?;
+        worker.ended().await?;
+        scene.until("SELECT payload FROM received_events FOR UPDATE SKIP LOCKED", "10").await
     };
     outcome.await.with_context(|| worker.log())
 }

@@ -39,7 +39,8 @@ pub(super) struct Database {
 struct Section<'a> {
     kind: &'static str,
     name: &'a str,
-    has_service_schema: bool,
+    /// The service's own schema, if several services have one in this database.
+    schema: Option<&'a str>,
 }
 
 #[derive(Clone, Copy)]
@@ -76,7 +77,7 @@ impl Database {
         // A service may have given different names to its connector and its subscription.
         let is_another_service = |section: &Section<'_>| {
             let repeats_a_kind = sections.iter().any(|named| is_named(named) && named.kind == section.kind);
-            !is_named(section) && (repeats_a_kind || section.has_service_schema)
+            !is_named(section) && (repeats_a_kind || section.schema.is_some())
         };
         let others = Vec::from_iter(sections.iter().filter(|it| is_another_service(it)).map(|section| section.name));
 
@@ -89,7 +90,7 @@ impl Database {
 
     /// The services that have a schema of their own in this database.
     pub(super) fn sharing_services(&self) -> BTreeSet<&str> {
-        self.sections().iter().filter(|section| section.has_service_schema).map(|section| section.name).collect()
+        self.sections().iter().filter(|section| section.schema.is_some()).map(|section| section.name).collect()
     }
 
     /// The connectors with their names.
@@ -105,14 +106,20 @@ impl Database {
         let connectors = self.named_connectors().map(|(name, config)| Section {
             kind: if config.capture.is_enabled() { "tables" } else { "outbox" },
             name,
-            has_service_schema: config.tables.iter().any(|table| is_service_schema(&table.schema)),
+            schema: config.tables.first().map(|table| table.schema.as_str()),
         });
         let subscriptions = self.subscriptions.iter().map(|config| Section {
             kind: "subscription",
             name: &config.name,
-            has_service_schema: is_service_schema(&config.table.schema),
+            schema: Some(&config.table.schema),
         });
-        connectors.chain(subscriptions).collect()
+        let mut sections = Vec::from_iter(connectors.chain(subscriptions));
+        // A project's first service keeps the schema `pillion` when others join its database.
+        let is_shared = sections.iter().any(|section| section.schema.is_some_and(is_service_schema));
+        for section in &mut sections {
+            section.schema = section.schema.filter(|schema| is_shared && is_project_schema(schema));
+        }
+        sections
     }
 
     pub(super) fn title(&self) -> String {

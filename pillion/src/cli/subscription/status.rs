@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::checks::Verdict;
+use pillion_cdc::internal::ownership::is_project_schema;
 use pillion_cdc::internal::subscription::{
     EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, WORKER_VERSION, event_types, offsets,
     oldest_worker_version, queue,
@@ -130,7 +131,7 @@ impl Inspection {
             true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
             false => ("table", Verdict::Passed, pending),
         }];
-        findings.extend(of_handlers(queue, name));
+        findings.extend(of_handlers(queue, name, is_project_schema(&table.schema)));
         findings.extend(self.worker_version.map(of_workers));
         findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
@@ -189,7 +190,7 @@ impl Inspection {
     }
 }
 
-fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)> {
+fn of_handlers(queue: &Queue, name: &str, is_in_project: bool) -> Vec<(&'static str, Verdict, String)> {
     let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
     let mut findings = vec![match queue.blocker() {
         Some(event) if queue.failing > 0 => {
@@ -207,7 +208,8 @@ fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)
         findings.push(("handlers", Verdict::Warning, holder.to_string()));
     }
     if queue.is_outdated {
-        let fix = format!("run `pillion subscription init {name} --apply`, or omit --apply to print a migration");
+        let command = if is_in_project { "setup" } else { "subscription init" };
+        let fix = format!("run `pillion {command} {name} --apply`, or omit --apply to print a migration");
         findings.push((
             "functions",
             Verdict::Warning,

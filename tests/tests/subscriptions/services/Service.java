@@ -66,7 +66,7 @@ public class Service {
         var variables = System.getenv();
         var worker = EVENTS
             .worker(Map.of("OrderPlaced", Service::orderPlaced, "Hang", Service::hang, "Block", Service::block,
-                "Remind", Service::remind, "Nothing", (db, event) -> {}))
+                "Remind", Service::remind, "Freeze", (db, event) -> waitForRelease(), "Nothing", (db, event) -> {}))
             .concurrency(Integer.parseInt(variables.getOrDefault("CONCURRENCY", "1")))
             .timeLimit(Duration.ofSeconds(Long.parseLong(variables.getOrDefault("TIME_LIMIT", "60"))));
         if (EMBEDDED_URL == null) {

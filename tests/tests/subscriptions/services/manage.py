@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import sys
 import time
 from datetime import UTC, datetime, timedelta
@@ -62,6 +63,7 @@ handlers = {
     "Hang": hang,
     "Block": block,
     "Remind": remind,
+    "Freeze": lambda _: re.match("(a+)+b", "a" * 100),
     "Nothing": lambda _: None,
 }
 if url := os.getenv("EMBEDDED_URL"):
@@ -71,7 +73,8 @@ if url := os.getenv("EMBEDDED_URL"):
         wait_for_release()
     print("stopped", file=sys.stderr, flush=True)
 else:
-    databases = {"default": dj_database_url.config()}
+    # The worker must not need the pool's only connection.
+    databases = {"default": dj_database_url.config() | {"OPTIONS": {"pool": {"min_size": 1, "max_size": 1}}}}
     settings.configure(DATABASES=databases, INSTALLED_APPS=["shop"], EVENT_HANDLERS=handlers)
     flags = [f"--concurrency={os.getenv('CONCURRENCY', '1')}", f"--time-limit={os.getenv('TIME_LIMIT', '60')}"]
     execute_from_command_line(["manage.py", "handle_events", *flags])

@@ -61,6 +61,7 @@ var handlers = events.Handlers{
 		second, secondErr := service.Cancel(ctx, tx, "reminder", key, "Cancelled")
 		return errors.Join(kept, cancelled, firstErr, secondErr, service.Emit(ctx, tx, "invoice", key, "Reminded", []bool{first, second}))
 	},
+	"Freeze":  func(context.Context, pgx.Tx, events.Event) error { select {} },
 	"Nothing": func(context.Context, pgx.Tx, events.Event) error { return nil },
 }
 

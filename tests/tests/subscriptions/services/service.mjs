@@ -12,9 +12,10 @@ async function waitForRelease() {
 /** @type {(db: import("pg").Client, event: import("./worker.mjs").Event) => Promise<void>} */
 const reply = (db, event) => emit(db, "invoice", event.key, "InvoiceCreated", JSON.parse(event.payload ?? "null"));
 
-/** @type {Record<string, import("./worker.mjs").Handler>} */
+/** @type {import("./worker.mjs").Handlers} */
 const handlers = {
-  async OrderPlaced(db, event) {
+  async OrderPlaced(db, event, ...further) {
+    if (further.length > 0 || !event.signal) throw new Error("a handler gets two arguments, and the event has a signal");
     if (event.key === "1") throw new Error("a\0b");
     if (event.key === "2") return db.query("SELECT 1 / 0").catch(() => {});
     return reply(db, event);
@@ -33,6 +34,9 @@ const handlers = {
     await schedule(db, "reminder", key, "Kept", { a: 1 }, new Date(Date.now() + 3_600_000));
     await schedule(db, "reminder", key, "Cancelled", {}, "1 hour");
     await emit(db, "invoice", key, "Reminded", [await cancel(db, "reminder", key, "Cancelled"), await cancel(db, "reminder", key, "Cancelled")]);
+  },
+  Freeze() {
+    while (!existsSync(RELEASE_FILE));
   },
   Nothing() {},
 };

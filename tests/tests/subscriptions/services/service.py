@@ -2,7 +2,9 @@
 
 import contextlib
 import json
+import multiprocessing
 import os
+import re
 import sys
 import time
 from datetime import UTC, datetime, timedelta
@@ -28,6 +30,12 @@ def reply(db, event):
 def order_placed(db, event):
     if event["key"] == "1":
         raise Raw
+    if event["key"] == "5":
+        # The signal that ends a forked child must not stop the worker.
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=[3600])
+        child.start()
+        child.terminate()
+        child.join()
     if event["key"] == "2":
         with contextlib.suppress(Exception):
             db.execute("SELECT 1 / 0")
@@ -48,6 +56,10 @@ def block(db, event):
     db.execute("SELECT pg_sleep(3600)")
 
 
+def freeze(*_):
+    re.match("(a+)+b", "a" * 100)
+
+
 def remind(db, event):
     schedule(db, "reminder", event["key"], "Kept", {"a": 1}, datetime.now(UTC) + timedelta(hours=1))
     schedule(db, "reminder", event["key"], "Cancelled", {}, timedelta(hours=1))
@@ -55,7 +67,14 @@ def remind(db, event):
     emit(db, "invoice", event["key"], "Reminded", results)
 
 
-handlers = {"OrderPlaced": order_placed, "Hang": hang, "Block": block, "Remind": remind, "Nothing": lambda *_: None}
+handlers = {
+    "OrderPlaced": order_placed,
+    "Hang": hang,
+    "Block": block,
+    "Remind": remind,
+    "Freeze": freeze,
+    "Nothing": lambda *_: None,
+}
 options = {"concurrency": int(os.getenv("CONCURRENCY", "1")), "time_limit": float(os.getenv("TIME_LIMIT", "60"))}
 if url := os.getenv("EMBEDDED_URL"):
     with Worker(handlers, url=url, schema="public", **options):
