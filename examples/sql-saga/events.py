@@ -15,6 +15,7 @@ import queue
 import re
 import signal
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -171,6 +172,7 @@ class Worker:
         self._abandoned: set[Future[bool]] = set()
         self._error: BaseException | None = None
         self._context = contextvars.copy_context()
+        self._watchdog = _Watchdog()
         self._lent_thread: _HandlerThread | None = None
 
     def start(self) -> "Worker":
@@ -210,17 +212,10 @@ class Worker:
 
         with _handling_signals(self._begin_stop, thread.raise_if_interrupted):
             self.done.add_done_callback(release_main_thread)
+            _spawn(self._watchdog.watch, self.time_limit, self.done)
             _spawn(self._supervise)
-            _spawn(self._exit_if_frozen)
             thread.run()
             wait([self.done])
-
-    def _exit_if_frozen(self) -> None:
-        """A handler that keeps Python's global lock stops all threads. The timer of faulthandler does not need that lock."""
-        while not self.done.done():
-            faulthandler.dump_traceback_later(min(self.time_limit, 1e6) + 10, exit=True, file=2)
-            wait([self.done], 1)
-        faulthandler.cancel_dump_traceback_later()
 
     def _supervise(self) -> None:
         threads = [_spawn(self._keep_connected, self._send_heartbeats, [])]
@@ -289,7 +284,7 @@ class Worker:
 
             was_idle = False
             while self._stop_at == math.inf:
-                attempt = _Attempt(db, self.handlers, self.time_limit)
+                attempt = _Attempt(db, self.handlers, self.time_limit, self._watchdog)
                 result = handler_thread.submit(partial(self._context.copy().run, attempt.run))
                 if not self._wait_for(result, attempt):
                     failures.extend(attempt.abort(is_stopping=time.monotonic() >= self._stop_at))
@@ -356,16 +351,71 @@ def _handling_signals(stop: Callable[..., None], interrupt: Callable[..., None])
 
     if os.name == "posix":
         previous[signal.SIGURG] = signal.signal(signal.SIGURG, interrupt)
-        # The signals are blocked until the child has stopped reporting them to its parent's socket.
-        unblock = partial(signal.pthread_sigmask, signal.SIG_UNBLOCK, stopping)
-        os.register_at_fork(after_in_child=restore, before=partial(signal.pthread_sigmask, signal.SIG_BLOCK, stopping))
-        os.register_at_fork(after_in_child=unblock, after_in_parent=unblock)
+        _call_in_forked_children(restore)
     _spawn(watch)
     try:
         yield
     finally:
         restore()
         writer.close()
+
+
+def _call_in_forked_children(restore_signals: Callable[[], object]) -> None:
+    """SIGINT and SIGTERM are blocked until then, so that a child does not get one with its parent's handlers."""
+    masks = threading.local()
+
+    def block() -> None:
+        masks.earlier = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM})
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, masks.earlier)
+
+    # Python calls a child's functions in the order of their registration.
+    os.register_at_fork(after_in_child=restore_signals)
+    os.register_at_fork(before=block, after_in_child=unblock, after_in_parent=unblock)
+
+
+class _Watchdog:
+    """Ends the process if a handler keeps Python's global lock, which stops all threads except faulthandler's timer.
+
+    The timer runs only while a handler does, because it cannot tell a frozen process from a suspended one.
+    """
+
+    def __init__(self) -> None:
+        self._seconds: float | None = None
+        self._lock = threading.Lock()
+        self._running_handlers = 0
+        self._is_armed = False
+
+    def watch(self, time_limit: float, done: Future[None]) -> None:
+        self._seconds = min(time_limit, 1e6) + 10
+        while not wait([done], 1).done:
+            with self._lock:
+                self._restart_timer()
+        with self._lock:
+            self._seconds = None
+            self._restart_timer()
+
+    @contextmanager
+    def handler(self) -> Iterator[None]:
+        with self._lock:
+            self._running_handlers += 1
+            if not self._is_armed:
+                self._restart_timer()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._running_handlers -= 1
+
+    def _restart_timer(self) -> None:
+        # The debuggers of PyCharm and VS Code suspend all threads at a breakpoint.
+        if self._seconds and self._running_handlers and "pydevd" not in sys.modules:
+            faulthandler.dump_traceback_later(self._seconds, exit=True, file=2)
+            self._is_armed = True
+        elif self._is_armed:
+            faulthandler.cancel_dump_traceback_later()
+            self._is_armed = False
 
 
 class _Interrupted(BaseException):
@@ -421,12 +471,13 @@ class _HandlerThread:
 class _Attempt:
     """One transaction, which takes an event and handles it."""
 
-    def __init__(self, db: Database, handlers: Handlers, time_limit: float) -> None:
+    def __init__(self, db: Database, handlers: Handlers, time_limit: float, watchdog: _Watchdog) -> None:
         self.deadline = time.monotonic() + 60  # The time limit replaces this one once an event has been taken.
         self.failures: list[Failure] = []
         self._db = db
         self._handlers = handlers
         self._time_limit = time_limit
+        self._watchdog = watchdog
         self._event: Event | None = None
         self._span: Any = None
         self._is_aborted = False
@@ -450,6 +501,7 @@ class _Attempt:
                 handler = handlers[name] if isinstance(handlers, Mapping) else handlers
                 spans.enter_context(consumer_span(name, event))
                 self._span = trace.get_current_span() if HAS_OPENTELEMETRY else None
+                spans.enter_context(self._watchdog.handler())
                 share_trace_context(db)
                 if inspect.isawaitable(handler(db, event)):
                     raise TypeError("a handler cannot be async")
@@ -485,7 +537,7 @@ def handle_next(db: Database, handlers: Handlers, failures: list[Failure]) -> bo
     """Handles one event in the calling thread. Returns False if none is ready. Pass the same list to each call."""
     _record_failures(db, failures)
     _send_heartbeat_if_due(db, handlers)
-    attempt = _Attempt(db, handlers, 60)
+    attempt = _Attempt(db, handlers, 60, _Watchdog())
     has_handled = attempt.run()
     failures.extend(attempt.failures)
     return has_handled

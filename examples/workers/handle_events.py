@@ -14,6 +14,7 @@ import queue
 import re
 import signal
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -127,16 +128,21 @@ class Command(BaseCommand):
             worker.start().done.result()
             return
 
-        for number in (signal.SIGINT, signal.SIGTERM):
-            previous = signal.signal(number, worker._begin_stop)
-            if os.name == "posix":
-                os.register_at_fork(after_in_child=partial(signal.signal, number, previous or signal.SIG_DFL))
+        previous = {number: signal.signal(number, worker._begin_stop) for number in (signal.SIGINT, signal.SIGTERM)}
+
+        def restore_signals() -> None:
+            while previous:
+                number, handler = previous.popitem()
+                signal.signal(number, handler or signal.SIG_DFL)
+
+        if os.name == "posix":
+            _call_in_forked_children(restore_signals)
+        worker._spawn(partial(worker._watchdog.watch, worker.time_limit, worker.done))
         worker.start()
-        # A handler that keeps Python's global lock stops all threads. The timer of faulthandler does not need that lock.
+        # Python runs a signal's handler only when the main thread wakes up.
         while not worker.done.done():
-            faulthandler.dump_traceback_later(min(worker.time_limit, 1e6) + 10, exit=True, file=2)
-            wait([worker.done], 1)
-        faulthandler.cancel_dump_traceback_later()
+            wait([worker.done], 0.2)
+        restore_signals()
         worker.done.result()
 
 
@@ -174,6 +180,7 @@ class Worker:
         self._idle = threading.Lock()
         self._abandoned: set[Future[bool]] = set()
         self._error: BaseException | None = None
+        self._watchdog = _Watchdog()
 
     def start(self) -> "Worker":
         """Returns once the worker has reached its database, or after five seconds. It keeps trying either way."""
@@ -313,6 +320,64 @@ class Worker:
             self._fail(RuntimeError(f"{ABANDONED_MAX} handlers hang. Give their calls a timeout, and restart"))
 
 
+def _call_in_forked_children(restore_signals: Callable[[], object]) -> None:
+    """SIGINT and SIGTERM are blocked until then, so that a child does not get one with its parent's handlers."""
+    masks = threading.local()
+
+    def block() -> None:
+        masks.earlier = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM})
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, masks.earlier)
+
+    # Python calls a child's functions in the order of their registration.
+    os.register_at_fork(after_in_child=restore_signals)
+    os.register_at_fork(before=block, after_in_child=unblock, after_in_parent=unblock)
+
+
+class _Watchdog:
+    """Ends the process if a handler keeps Python's global lock, which stops all threads except faulthandler's timer.
+
+    The timer runs only while a handler does, because it cannot tell a frozen process from a suspended one.
+    """
+
+    def __init__(self) -> None:
+        self._seconds: float | None = None
+        self._lock = threading.Lock()
+        self._running_handlers = 0
+        self._is_armed = False
+
+    def watch(self, time_limit: float, done: Future[None]) -> None:
+        self._seconds = min(time_limit, 1e6) + 10
+        while not wait([done], 1).done:
+            with self._lock:
+                self._restart_timer()
+        with self._lock:
+            self._seconds = None
+            self._restart_timer()
+
+    @contextmanager
+    def handler(self) -> Iterator[None]:
+        with self._lock:
+            self._running_handlers += 1
+            if not self._is_armed:
+                self._restart_timer()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._running_handlers -= 1
+
+    def _restart_timer(self) -> None:
+        # The debuggers of PyCharm and VS Code suspend all threads at a breakpoint.
+        if self._seconds and self._running_handlers and "pydevd" not in sys.modules:
+            faulthandler.dump_traceback_later(self._seconds, exit=True, file=2)
+            self._is_armed = True
+        elif self._is_armed:
+            faulthandler.cancel_dump_traceback_later()
+            self._is_armed = False
+
+
 def _run_attempts(attempts: "queue.SimpleQueue[_Attempt | None]") -> None:
     while attempt := attempts.get():
         using = attempt.worker.using
@@ -362,6 +427,7 @@ class _Attempt:
                 name = event["type"] or event["topic"]
                 spans.enter_context(consumer_span(name, event))
                 self._span = trace.get_current_span() if HAS_OPENTELEMETRY else None
+                spans.enter_context(worker._watchdog.handler())
                 share_trace_context()
                 if inspect.isawaitable(worker._handlers[name](event)):
                     raise TypeError("a handler cannot be async")

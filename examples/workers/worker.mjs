@@ -18,6 +18,8 @@ const TIMER_MS_MAX = 2 ** 31 - 1;
 const otel = await import("@opentelemetry/api").catch(() => undefined);
 /** @type {WeakMap<object, string>} The schema of each worker's connection. */
 const schemas = new WeakMap();
+/** The seconds since the event loop has last made progress. `killIfFrozen` counts them in another thread. */
+const silence = new Int32Array(new SharedArrayBuffer(4));
 
 /** @type {typeof import("./worker.mjs").emit} */
 export async function emit(db, aggregate, key, type, payload, options) {
@@ -250,7 +252,9 @@ class Worker {
 
     const handleAndCommit = async () => {
       await shareTraceContext(db);
+      noteProgress();
       await this.handlers[name](db, Object.defineProperty(event, "signal", { value: controller.signal }));
+      noteProgress();
       // A handler that blocks the event loop delays the timer too.
       if (performance.now() > deadline) throw new Error(overdue);
       const { command } = await untraced(() => db.query("COMMIT"));
@@ -284,25 +288,31 @@ class Worker {
   }
 }
 
+function noteProgress() {
+  // A debugger's breakpoint blocks the event loop too, and may do so for long.
+  Atomics.store(silence, 0, debuggerUrl() ? -1_000_000 : 0);
+}
+
 /**
  * A handler that blocks the event loop also blocks the time limit and the signals, so another thread watches the loop.
  * @param {number} seconds
  * @returns {() => void} A function that ends the watch.
  */
 function killIfFrozen(seconds) {
-  const silence = new Int32Array(new SharedArrayBuffer(4));
   const watch = `
     const { silence, seconds } = require("node:worker_threads").workerData;
     setInterval(() => {
       if (Atomics.add(silence, 0, 1) < seconds) return;
       require("node:fs").writeSync(2, "exiting, because a handler has blocked the event loop for " + seconds + " s\\n");
       process.kill(process.pid, "SIGKILL");
+      // A container's first process ignores its own signals, but the inspector can interrupt its JavaScript.
+      const session = new (require("node:inspector").Session)();
+      session.connectToMainThread();
+      session.post("Runtime.evaluate", { expression: "process.exit(1)" });
     }, 1000);`;
-  // A debugger's breakpoint blocks the loop too.
-  if (debuggerUrl()) return () => {};
   const thread = new Thread(watch, { eval: true, workerData: { silence, seconds }, execArgv: [], env: {} });
   thread.on("error", (error) => console.error(`cannot watch the event loop: ${error}`));
-  const timer = setInterval(() => Atomics.store(silence, 0, 0), 1000);
+  const timer = setInterval(noteProgress, 1000);
   return () => {
     clearInterval(timer);
     void thread.terminate();

@@ -15,6 +15,8 @@ import io.opentelemetry.api.trace.TraceState;
 import io.opentelemetry.context.Context;
 import io.opentelemetry.context.propagation.TextMapGetter;
 import java.lang.System.Logger.Level;
+import java.net.URLDecoder;
+import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
@@ -37,6 +39,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.regex.Pattern;
 
 /** Sends and handles the events of one service. */
 @SuppressWarnings("try") // A scope is only closed, and never read.
@@ -243,16 +246,22 @@ public final class Events {
             settings.setProperty("prepareThreshold", "0"); // PgBouncer may not keep prepared statements.
             // This bounds the worker's own statements. It never ends a handler's statement before the time limit does.
             settings.setProperty("socketTimeout", Long.toString(Math.min(timeLimit.toSeconds(), 2_000_000) + 60));
+            // The driver logs a URL that it cannot parse, so the password is passed separately.
+            var password = Pattern.compile("(?<=[?&])password=([^&]*)&?").matcher(url);
+            var address = password.replaceAll(match -> {
+                settings.setProperty("password", URLDecoder.decode(match.group(1), StandardCharsets.UTF_8));
+                return "";
+            });
             try {
                 while (!done.isDone() && (!isStopping() || !failures.isEmpty())) {
-                    try (var db = DriverManager.getConnection(url, settings)) {
+                    try (var db = DriverManager.getConnection(address, settings)) {
                         db.setAutoCommit(false);
                         work.run(db);
                     } catch (SQLException error) {
                         var isMissing = "42883".equals(error.getSQLState()) || "3F000".equals(error.getSQLState());
                         var action = isMissing ? "check EVENTS_SCHEMA, or run `pillion setup --apply`" : "reconnecting in a second";
-                        // A driver's error may quote the URL, which has the password.
-                        LOG.log(Level.WARNING, action + ": " + error.toString().replace(url, "the JDBC URL"));
+                        // A driver's error may quote the URL, which may have other secrets.
+                        LOG.log(Level.WARNING, action + ": " + error.toString().replace(address, "the JDBC URL"));
                         Thread.sleep(1000);
                     }
                 }
