@@ -33,7 +33,9 @@ async fn old_functions_work_and_are_reported_and_updated_beside_a_worker() -> Re
     assert_eq!(words(&worker, &format!("ROLLBACK; {}", format!("{take};").repeat(5))).await?, "c1 d1 b1 b2");
     scene.until("SELECT payload, attempts, error FROM received_events ORDER BY seq", "a1 10 no stock a2 0 -").await?;
 
-    scene.database.batch_execute(&printed.replace("CONSTANT integer := 3", "CONSTANT integer := 99")).await?;
+    // The prefix 99 makes a later revision of any current one.
+    let newer = printed.replace("revision CONSTANT integer := ", "revision CONSTANT integer := 99");
+    scene.database.batch_execute(&newer).await?;
     assert!(scene.command("init billing --apply").fail().await?.contains("newer version"));
     let _running = scene.subscribe(&["auto.init=true"])?;
     scene.produce("e1").await?;

@@ -208,8 +208,11 @@ fn of_handlers(queue: &Queue, name: &str, is_in_project: bool) -> Vec<(&'static 
         findings.push(("handlers", Verdict::Warning, holder.to_string()));
     }
     if queue.is_outdated {
-        let command = if is_in_project { "setup" } else { "subscription init" };
-        let fix = format!("run `pillion {command} {name} --apply`, or omit --apply to print a migration");
+        let command = match is_in_project {
+            true => format!("`pillion setup {name} --apply`"),
+            false => format!("`pillion subscription init {name} --apply`"),
+        };
+        let fix = format!("run {command}, or omit --apply to print a migration");
         findings.push((
             "functions",
             Verdict::Warning,
