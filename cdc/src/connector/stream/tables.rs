@@ -11,7 +11,7 @@ use crate::postgres::pgoutput::{Column, Operation, Relation};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::schemas::with_schemas;
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
-use crate::setup::service::is_service_schema;
+use crate::setup::service::is_project_schema;
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
 const TABLES_MAX: usize = 10_000;
@@ -141,14 +141,11 @@ impl Tables {
         Ok(())
     }
 
-    /// `schedule` has an outbox's columns too, but its rows are meant to be ignored.
+    /// `schedule` is the connector's table of scheduled events.
     pub(super) fn classify(&mut self, id: u32, membership: Membership, schedule: Option<&TableName>) {
         let Some(table) = self.by_id.get_mut(&id) else { return };
         table.state = TableState::Classified(membership);
-        let is_schedule = schedule.is_some_and(|name| name.to_string() == *table.name);
-        // The publications of `pillion dev` cover all tables, including those of the services that share the database.
-        let is_another_services = table.name.split_once('.').is_some_and(|(schema, _)| is_service_schema(schema));
-        if membership == Membership::Other && table.layout.is_ok() && !is_schedule && !is_another_services {
+        if membership == Membership::Other && table.layout.is_ok() && !is_meant_to_be_ignored(&table.name, schedule) {
             tracing::warn!(table = %table.name, "the publication covers a table that is not in table.include.list; its rows are ignored");
         }
     }
@@ -204,4 +201,38 @@ pub(super) fn shared_prefix(prefix: &str, slot: &str) -> ConnectorError {
         "the connector of slot {slot} publishes this database's messages with this prefix, so they would be published twice. Set message.prefix=none on this connector, or give each its own prefix"
     );
     ConnectorError::Config(vec![ConfigError::Value { name: "message.prefix", value: prefix.to_owned(), reason }])
+}
+
+/// Whether a table with an outbox's columns is the connector's schedule, or belongs to another service of the project.
+/// The publications of `pillion dev` cover all tables, including those of the services that share the database.
+fn is_meant_to_be_ignored(table: &str, schedule: Option<&TableName>) -> bool {
+    let (Some(schedule), Some((schema, name))) = (schedule, table.split_once('.')) else { return false };
+    let is_in_sibling_schema =
+        schema != schedule.schema && is_project_schema(schema) && is_project_schema(&schedule.schema);
+    table == schedule.to_string() || is_in_sibling_schema && matches!(name, "outbox" | "scheduled_events")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_schedule_and_other_services_standard_tables_are_ignored_silently() {
+        for (table, own_schema, expected) in [
+            ("public.scheduled_events", Some("public"), true),
+            ("pillion_crm.outbox", Some("pillion_billing"), true),
+            ("pillion_crm.scheduled_events", Some("pillion"), true),
+            ("pillion.outbox", Some("pillion_crm"), true),
+            ("pillion_crm.second_outbox", Some("pillion_crm"), false),
+            ("pillion_crm.second_outbox", Some("pillion_billing"), false),
+            ("pillion_crm.outbox", Some("pillion_crm"), false),
+            ("pillion_crm.outbox", Some("public"), false),
+            ("pillion_crm.outbox", None, false),
+            ("public.outbox", Some("pillion"), false),
+        ] {
+            let schedule =
+                own_schema.map(|schema| TableName { schema: schema.into(), name: "scheduled_events".into() });
+            assert_eq!(is_meant_to_be_ignored(table, schedule.as_ref()), expected, "{table} beside {own_schema:?}");
+        }
+    }
 }
