@@ -656,3 +656,7 @@ def share_trace_context(db: Database) -> None:
     if lines := trace_context():
         with untraced():
             db.execute("SELECT set_config('pillion.taken_context', %s, true)", [lines])
+
+
+if __name__ == "__main__":
+    sys.exit("This file has no handlers. Import `serve` from it in a program of your own, and run that program.")
