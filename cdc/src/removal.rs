@@ -3,10 +3,11 @@
 //! Nothing is dropped with CASCADE, so a view or a foreign key of the service stops the removal.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use pillion_trace_context::causes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use thiserror::Error;
 
 use crate::backup::is_copy_of;
@@ -42,11 +43,47 @@ impl From<ControlError> for RemovalError {
 
 type Result<T> = std::result::Result<T, RemovalError>;
 
+/// An object in the database or in the cluster, with its name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Object {
+    /// A table, which statements of the service may still use.
+    Table(TableName),
+    /// An SQL function.
+    Function(String),
+    /// A replication slot.
+    Slot(String),
+    /// A publication.
+    Publication(String),
+    /// A consumer group.
+    Group(String),
+    /// A topic.
+    Topic(String),
+}
+
+impl fmt::Display for Object {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Table(name) => write!(formatter, "table {name}"),
+            Self::Function(name) => write!(formatter, "function {}", name.replace('"', "")),
+            Self::Slot(name) => write!(formatter, "replication slot {name}"),
+            Self::Publication(name) => write!(formatter, "publication {name}"),
+            Self::Group(name) => write!(formatter, "group {name}"),
+            Self::Topic(name) => write!(formatter, "topic {name}"),
+        }
+    }
+}
+
+impl Serialize for Object {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 /// The objects to drop from one database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Plan {
-    /// The objects, each with its kind.
-    pub objects: Vec<String>,
+    /// The objects that are dropped.
+    pub objects: Vec<Object>,
     /// The data that is lost with them.
     pub losses: Vec<String>,
     /// The related objects that stay, each with the reason.
@@ -120,7 +157,7 @@ impl Removal {
         let events = table.qualified();
         for function in function_names(&events) {
             self.plan.statements.push(format!("DROP FUNCTION IF EXISTS {function};"));
-            self.plan.objects.push(format!("function {}", function.replace('"', "")));
+            self.plan.objects.push(Object::Function(function));
         }
         for name in table_names(&events) {
             let comment =
@@ -160,7 +197,7 @@ impl Removal {
                     it.name
                 )));
             }
-            self.plan.objects.push(format!("replication slot {}", it.name));
+            self.plan.objects.push(Object::Slot(it.name.clone()));
             self.plan.slots.push(it.name.clone());
         }
         let publication = self.publication_of(slot).await?;
@@ -181,7 +218,7 @@ impl Removal {
             return Ok(());
         }
         self.require(is_owned, &format!("publication {name}"))?;
-        self.plan.objects.push(format!("publication {name}"));
+        self.plan.objects.push(Object::Publication(name.clone()));
         self.plan.statements.push(format!("DROP PUBLICATION {};", identifier(&name)));
         if !publishes_deletes {
             for table in tables {
@@ -283,7 +320,7 @@ impl Removal {
         if is_project_schema(&outbox.schema) && outbox.name == "outbox" && table.has_standard_columns {
             for function in sending::signatures(&outbox) {
                 self.plan.statements.push(format!("DROP FUNCTION IF EXISTS {function};"));
-                self.plan.objects.push(format!("function {}", function.replace('"', "")));
+                self.plan.objects.push(Object::Function(function));
             }
             self.add_table(&outbox).await?;
             self.add_rows(&outbox, "outbox rows, from which events could be published again").await?;
@@ -299,7 +336,7 @@ impl Removal {
             literal(&table.quoted())
         );
         self.require(self.value(&is_owned).await?, &format!("table {table}"))?;
-        self.plan.objects.push(format!("table {table}"));
+        self.plan.objects.push(Object::Table(table.clone()));
         self.plan.statements.push(format!("DROP TABLE {};", table.quoted()));
         self.plan.schemas.extend(is_project_schema(&table.schema).then(|| table.schema.clone()));
         Ok(())

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use pillion_cdc::internal::removal::{Plan, Removal};
+use pillion_cdc::internal::removal::{Object, Plan, Removal};
 use pillion_cdc::{SourceName, TableName};
 use serde_json::json;
 
@@ -168,15 +168,14 @@ fn write_plan(out: &mut impl Write, database: Option<&str>, plan: &Plan) -> io::
         Some(address) => writeln!(out, "Database: {}", escaped(address))?,
         None => writeln!(out, "No database with its objects was found. If one still exists, name it with --postgres.")?,
     }
-    for (heading, lines) in
-        [("This removes:", &plan.objects), ("This keeps:", &plan.kept), ("This loses:", &plan.losses)]
-    {
+    let objects = Vec::from_iter(plan.objects.iter().map(Object::to_string));
+    for (heading, lines) in [("This removes:", &objects), ("This keeps:", &plan.kept), ("This loses:", &plan.losses)] {
         if !lines.is_empty() {
             writeln!(out, "{heading}")?;
             lines.iter().try_for_each(|line| writeln!(out, "  {}", escaped(line)))?;
         }
     }
-    if plan.objects.iter().any(|object| object.starts_with("table ")) {
+    if plan.objects.iter().any(|object| matches!(object, Object::Table(_))) {
         writeln!(out, "Any statement of the service that still uses these tables will fail.")?;
     } else if plan.objects.is_empty() {
         writeln!(out, "Nothing was found to remove.")?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use pillion_cdc::SourceName;
 use pillion_cdc::internal::letters::{Letter, LetterId, LetterState, Resolver, scan_with_states};
-use pillion_cdc::internal::removal::Plan;
+use pillion_cdc::internal::removal::{Object, Plan};
 use pillion_client::{Client, ErrorCode};
 
 use crate::cli::cluster::Cluster;
@@ -67,8 +67,8 @@ impl ClusterRemoval {
                 "any consumer group and stored progress, because no broker responds; repeat this command when pillion runs".to_owned(),
             );
         }
-        plan.objects.extend(self.group.iter().map(|group| format!("group {group}")));
-        plan.objects.extend(self.progress_topics.iter().map(|topic| format!("topic {topic}")));
+        plan.objects.extend(self.group.iter().cloned().map(Object::Group));
+        plan.objects.extend(self.progress_topics.iter().cloned().map(Object::Topic));
         for (topic, ids) in &self.letters {
             plan.losses.push(format!("open dead letters in {topic}, which are dismissed: {}", ids.len()));
         }
