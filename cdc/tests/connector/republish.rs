@@ -74,7 +74,8 @@ async fn a_time_chooses_rows_by_their_column() -> Result<()> {
         client.batch_execute(&day).await?;
     }
     assert_eq!(republished(&config, "2026-01-02T12:00:00Z").await?, [0, 1, 2].map(id));
-    assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3].map(id));
+    // The first row follows the event by its time, so it is selected too.
+    assert_eq!(republished(&config, &id(1)).await?, [0, 1, 2, 3].map(id));
 
     client.batch_execute("alter table outbox drop seq").await?;
     assert_eq!(republished(&config, "2026-01-02T12:00:00Z").await?, [2, 1, 0].map(id));
@@ -172,5 +173,22 @@ async fn a_restarted_sequence_neither_reorders_nor_omits_rows() -> Result<()> {
         }
         assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3, 4].map(id), "from {first_number}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sequence_that_was_restarted_and_then_advanced_neither_reorders_nor_omits_rows() -> Result<()> {
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    let config = config(&server);
+    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    for (number, sequence) in [(0, 1000), (1, 1001), (2, 1), (3, 2), (4, 2000)] {
+        client.batch_execute(&format!("alter table outbox alter seq restart {sequence}")).await?;
+        insert(&client, "outbox", number).await?;
+        if number == 1 {
+            client.batch_execute("update outbox set created_at = created_at - interval '5 seconds'").await?;
+        }
+    }
+    assert_eq!(republished(&config, &id(1)).await?, [1, 2, 3, 4].map(id));
     Ok(())
 }

@@ -231,7 +231,14 @@ async fn publish_table<P: Publisher>(
     sender: &mut Sender<P>,
 ) -> Result<(), RepublishError> {
     let layout = with_schemas(client, config, &table.relation, router.layout(&table.relation)?).await?;
-    let Selection { rows, order, time, .. } = selection::selection(client, (table, tables), config, from).await?;
+    let Selection { rows, order, order_name, time, is_doubtful } =
+        selection::selection(client, (table, tables), config, from).await?;
+    if is_doubtful {
+        tracing::warn!(
+            table = %table.name(),
+            "the identity column and the rows' times disagree, so events may be out of order. They are ordered by {order_name}"
+        );
+    }
     let columns = table.columns(&[&format!("(extract(epoch from {time}) * 1000)::int8")]);
     let mut rows = table.rows(client, &format!("select {columns} from {rows} order by {order}")).await?;
     while let Some(row) = rows.next().await? {

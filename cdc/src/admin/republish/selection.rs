@@ -6,7 +6,7 @@ use super::{RepublishError, RepublishFrom};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError, Lsn};
-use crate::source::stored::{Chronology, RowTime, Table};
+use crate::source::stored::{Chronology, Order, RowTime, Start, Table};
 
 /// The order in which one transaction wrote its rows: by statement, for a later one may fill space that vacuum has freed.
 const WITHIN_TRANSACTION: &str = "t.cmin::text::int8, t.tableoid, t.ctid";
@@ -21,6 +21,8 @@ pub(super) struct Selection {
     pub(super) order_name: &'static str,
     /// When a row was written, of type `timestamptz`.
     pub(super) time: String,
+    /// Whether the identity column and the rows' times disagree.
+    pub(super) is_doubtful: bool,
 }
 
 /// Makes what [`selection`] needs in the open transaction; for a position, the transactions committed from there on.
@@ -68,9 +70,8 @@ pub(super) async fn selection(
     from: &RepublishFrom,
 ) -> Result<Selection, RepublishError> {
     let (table, filter) = (table.name(), &table.filter);
-    let has_commit_times: bool =
-        client.query_one("select current_setting('track_commit_timestamp') = 'on'", &[]).await?.try_get(0)?;
     let chronology = Chronology::read(client, table, &config.router).await?;
+    let has_commit_times = chronology.has_commit_times();
     let row_time = chronology.event_time();
     let name = table.quoted();
     if let RepublishFrom::Lsn(_) = from {
@@ -81,44 +82,75 @@ pub(super) async fn selection(
             order: format!("pillion_commit_lsn, {WITHIN_TRANSACTION}"),
             order_name: "commit",
             time,
+            is_doubtful: false,
         });
     }
     let RowTime { expression: time, .. } = row_time?;
     let commit_time = "coalesce(pg_xact_commit_timestamp(t.xmin), '-infinity')";
     let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
-    let (written, written_name) = match chronology.identity() {
-        Some(identity) if !chronology.has_restarted(client).await? => {
-            if chronology.has_receding_times(client).await? {
-                tracing::warn!(
-                    %table,
-                    "the identity column and the rows' times disagree. If its sequence has started again, events may be out \
-                     of order, and a start from an id may omit later events, so start from a time"
-                );
-            }
-            (format!("{}, {time}", chronology.row_number(identity)), "their identity column")
+    let holder = match from {
+        RepublishFrom::Id(id) => Some(holder(client, tables, config, id).await?.name()),
+        _ => None,
+    };
+    let start = match from {
+        RepublishFrom::Id(id) if holder == Some(table) => {
+            Some(Start { id_column: &config.router.event_id, id, committed_ms: None })
         }
-        _ => (time.clone(), "the time they were written"),
+        _ => None,
+    };
+    let of_table = chronology.order(client, None).await?;
+    let after_start = if start.is_some() { chronology.order(client, start).await? } else { Order::Exact };
+    let Sorting { uses_numbers, is_doubtful } = Sorting::of(of_table, after_start);
+
+    let (written, written_name) = match chronology.identity().filter(|_| uses_numbers) {
+        Some(identity) => (format!("{}, {time}", chronology.row_number(identity)), "their identity column"),
+        None => (time.clone(), "the time they were written"),
     };
     let order_name = if has_commit_times { "commit time" } else { written_name };
     let order = format!("{}, t.xmin::text::int8, {WITHIN_TRANSACTION}", moment(&written));
-    let condition = match from {
-        RepublishFrom::Time(at) => format!("{time} >= {}::timestamptz", literal(at)),
-        RepublishFrom::Id(id) => {
-            let holder = holder(client, tables, config, id).await?.name();
-            // The other tables begin at the event's moment.
-            let (own, of_event) = match holder == table {
-                true => (order.clone(), order.clone()),
-                false => {
-                    let of_holder = Chronology::read(client, holder, &config.router).await?.event_time()?;
-                    (moment(&time), moment(&of_holder.expression))
-                }
-            };
-            let (holder, id_column, id) = (holder.quoted(), identifier(&config.router.event_id), literal(id));
-            format!("({own}) >= (select {of_event} from {holder} t where t.{id_column}::text = {id} limit 1)")
+
+    let condition = match (from, holder) {
+        (RepublishFrom::Time(at), _) => format!("{time} >= {}::timestamptz", literal(at)),
+        (RepublishFrom::Id(id), Some(holder)) => {
+            let (id_column, id) = (identifier(&config.router.event_id), literal(id));
+            let event = format!("{} t where t.{id_column}::text = {id} limit 1", holder.quoted());
+            let follows = |own: &str, of_event: &str| format!("({own}) >= (select {of_event} from {event})");
+            if holder != table {
+                // The other tables begin at the event's moment.
+                let of_holder = Chronology::read(client, holder, &config.router).await?.event_time()?;
+                follows(&moment(&time), &moment(&of_holder.expression))
+            } else if let Some(identity) = chronology.identity().filter(|_| is_doubtful) {
+                let number = chronology.row_number(identity);
+                let written = chronology.write_time()?;
+                let conditions = [order.as_str(), &number, &written].map(|key| follows(key, key));
+                format!("({})", conditions.join(" or "))
+            } else {
+                follows(&order, &order)
+            }
         }
-        RepublishFrom::Lsn(_) => "true".to_owned(),
+        _ => "true".to_owned(),
     };
-    Ok(Selection { rows: format!("{name} t where {filter} and {condition}"), order, order_name, time })
+    Ok(Selection { rows: format!("{name} t where {filter} and {condition}"), order, order_name, time, is_doubtful })
+}
+
+/// The use of a table's identity column.
+#[derive(Debug, PartialEq, Eq)]
+struct Sorting {
+    /// Whether it orders the rows. Otherwise their times do.
+    uses_numbers: bool,
+    /// Whether the numbers and the times disagree, so that a start from an id selects the rows that follow it by either.
+    is_doubtful: bool,
+}
+
+impl Sorting {
+    /// `after_start` concerns the rows after the first event. If they have lower numbers, those would put them before it.
+    fn of(table: Order, after_start: Order) -> Self {
+        let is_restarted = table == Order::Restarted;
+        Self {
+            uses_numbers: !is_restarted && after_start == Order::Exact,
+            is_doubtful: !is_restarted && (table == Order::Doubtful || after_start == Order::Doubtful),
+        }
+    }
 }
 
 /// The table that has the event.

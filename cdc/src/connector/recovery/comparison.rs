@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict};
 use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Selected};
 use super::tails::{self, Retention, header};
 use super::{Attempt, Plan};
 use crate::config::OnError;
@@ -109,7 +109,7 @@ impl Comparison {
     pub(super) async fn of(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Self> {
         let (config, bound) = (attempt.config, diagnosis.assessment.bound);
         let router = config.new_router().map_err(RecoveryError::refused)?;
-        outbox.select(&diagnosis.assessment).await?;
+        let selected = outbox.select(&diagnosis.assessment).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in
@@ -157,7 +157,7 @@ impl Comparison {
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
         if missing_rows > 0 {
-            risks.extend(risks_of_tables(outbox, diagnosis).await?);
+            risks.extend(risks_of_tables(outbox, &selected).await?);
         }
         let plan =
             Plan { cause: diagnosis.cause.clone(), missing_rows, doubts: diagnosis.assessment.doubts.clone(), risks };
@@ -318,18 +318,12 @@ async fn letters(attempt: &Attempt<'_>, outbox: &Outbox<'_>, bound: &Bound) -> R
 }
 
 /// The risks that cannot be attributed to single rows.
-async fn risks_of_tables(outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Vec<String>> {
+async fn risks_of_tables(outbox: &Outbox<'_>, selected: &Selected) -> Result<Vec<String>> {
     let mut risks = Vec::new();
     if outbox.has_untimed_updates().await? {
         risks.push("the outbox has had updates and has no created_at, so old rows may be published twice".to_owned());
     }
-    let lacks_evidence = diagnosis.assessment.bound.xid.is_none() && diagnosis.assessment.witnesses.is_empty();
-    let has_unclear_order = if lacks_evidence {
-        outbox.has_conflicting_orders().await?
-    } else {
-        outbox.has_unproven_restart(&diagnosis.assessment).await?
-    };
-    if has_unclear_order {
+    if selected.has_doubtful_order {
         risks.push("the identity column and the rows' times disagree, so events may be out of order".to_owned());
     }
     Ok(risks)

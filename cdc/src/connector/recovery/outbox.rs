@@ -13,7 +13,7 @@ use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{
-    self, Chronology, Rows, Table, TableReader, TransactionIds, limit_row, mark_withheld, widen,
+    self, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, limit_row, mark_withheld, widen,
 };
 
 const FETCH_ROWS: u32 = 4096;
@@ -28,6 +28,12 @@ pub(super) struct Outbox<'a> {
     pub(super) next_xid: u64,
     /// A time by which every row in the snapshot was committed.
     pub(super) now_ms: i64,
+}
+
+/// The result of [`Outbox::select`].
+pub(super) struct Selected {
+    /// Whether the times contradict the numbers by which the candidates are ordered.
+    pub(super) has_doubtful_order: bool,
 }
 
 /// A row that may be unpublished.
@@ -155,12 +161,17 @@ impl<'a> Outbox<'a> {
     }
 
     /// Selects the candidates. The server scans each table once, and keeps the sorted result for every pass.
-    pub(super) async fn select(&self, assessment: &Assessment) -> Result<()> {
+    pub(super) async fn select(&self, assessment: &Assessment) -> Result<Selected> {
         let bound = assessment.bound;
-        let mut orders = Vec::new();
-        for table in 0..self.tables.len() {
-            orders.push(self.order(table, assessment).await?);
+        let (mut sort_keys, mut has_doubtful_order) = (Vec::new(), false);
+        for (table, chronology) in self.chronologies.iter().enumerate() {
+            let order = self.order(table, &assessment.witnesses).await?;
+            // Only exact times can take the place of the numbers.
+            has_doubtful_order |=
+                order == Order::Doubtful || order == Order::Restarted && !chronology.has_exact_times();
+            sort_keys.push(self.sort_keys(table, order));
         }
+
         // Three values precede the columns, and the sizes of the withheld values follow them.
         let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 4;
         let ids = TransactionIds::Xmin { next: self.next_xid };
@@ -188,7 +199,7 @@ impl<'a> Outbox<'a> {
             };
             format!(
                 "SELECT {values}, {}, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
-                orders[index],
+                sort_keys[index],
                 ids.value(),
                 table.quoted(),
                 table.filter,
@@ -198,12 +209,9 @@ impl<'a> Outbox<'a> {
         let columns = Vec::from_iter((0..width).map(|index| format!("c{index}"))).join(", ");
         let order = "place NULLS FIRST, number, writer, command, leaf, tuple";
         let query = format!("SELECT {columns} FROM ({rows}) candidates ({columns}) ORDER BY {order}");
-        Ok(self
-            .client
-            .batch_execute(&format!(
-                "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off; DECLARE candidates SCROLL CURSOR FOR {query}"
-            ))
-            .await?)
+        let settings = "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off";
+        self.client.batch_execute(&format!("{settings}; DECLARE candidates SCROLL CURSOR FOR {query}")).await?;
+        Ok(Selected { has_doubtful_order })
     }
 
     pub(super) async fn candidates(&self) -> Result<Candidates<'_>> {
@@ -225,90 +233,36 @@ impl<'a> Outbox<'a> {
         self.chronologies[table].insert_time().map_or("NULL::timestamptz".to_owned(), |it| it.quoted())
     }
 
+    /// Judges the order of a table's rows after its witness.
+    async fn order(&self, table: usize, witnesses: &Witnesses) -> Result<Order> {
+        let witness = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table));
+        let start = witness.map(|(_, witness)| Start {
+            id_column: &self.config.router.event_id,
+            id: &witness.id,
+            committed_ms: Some(witness.time_ms),
+        });
+        Ok(self.chronologies[table].order(self.client, start).await?)
+    }
+
     /// SQL for the columns `place` and `number`, which order a table's rows in that precedence.
-    async fn order(&self, table: usize, assessment: &Assessment) -> Result<String> {
+    fn sort_keys(&self, table: usize, order: Order) -> String {
         let time = self.time(table);
         let chronology = &self.chronologies[table];
         let sequence = if self.tables.len() == 1 { chronology.sequence() } else { chronology.identity() };
         let by_time = format!("{time} AS place, NULL::int8 AS number");
-        let Some(sequence) = sequence else { return Ok(by_time) };
+        let Some(sequence) = sequence else { return by_time };
+
         let number = chronology.row_number(sequence);
-        if chronology.has_exact_times()
-            && self.may_have_restarted_in_gap(table, &sequence.quoted(), &assessment.witnesses).await?
-            && chronology.has_restarted(self.client).await?
-        {
-            Ok(by_time)
+        if order == Order::Restarted && chronology.has_exact_times() {
+            by_time
         } else if self.tables.len() == 1 {
-            Ok(format!("{number} AS place, {time} AS number"))
+            format!("{number} AS place, {time} AS number")
         } else if self.has_exact_times() {
             // Only times compare across tables. The running maximum keeps each table's own rows in their sequence.
-            Ok(format!("max({time}) OVER (ORDER BY {number}, {time}) AS place, {number} AS number"))
+            format!("max({time}) OVER (ORDER BY {number}, {time}) AS place, {number} AS number")
         } else {
-            Ok(by_time)
+            by_time
         }
-    }
-
-    /// Whether a row is much newer than the one with the highest identity. The sequence has then started again, or the column
-    /// was added to a table with rows, or the service has backdated its last row.
-    pub(super) async fn has_conflicting_orders(&self) -> Result<bool> {
-        for (index, chronology) in self.chronologies.iter().enumerate().filter(|(_, it)| it.has_exact_times()) {
-            let Some(identity) = chronology.identity() else { continue };
-            let query = format!(
-                "select from {name} where {time} <= clock_timestamp() and {time} > interval '{CLOCK_MARGIN_MS} ms'
-                    + (select {time} from {name} order by {identity} desc limit 1) limit 1",
-                name = self.tables[index].quoted(),
-                time = self.time(index),
-                identity = identity.quoted(),
-            );
-            if self.client.query_opt(&query, &[]).await?.is_some() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether a row seems to follow a witness without having a higher identity, although no restart of the sequence is proven.
-    /// A dump removes that proof, and so does advancing the sequence afterwards.
-    pub(super) async fn has_unproven_restart(&self, assessment: &Assessment) -> Result<bool> {
-        let is_later_transaction = if assessment.bound.xid.is_some() { "age(t.xmin) < pillion_age" } else { "true" };
-        for (name, witness) in &assessment.witnesses {
-            let Some(table) = self.table_of(name) else { continue };
-            let chronology = &self.chronologies[table];
-            let Some(identity) = chronology.identity().filter(|_| chronology.has_exact_times()) else { continue };
-            let query = format!(
-                "with witness (pillion_number, pillion_time, pillion_age) as
-                    (select {number}, {time}, age(xmin) from {name} where {id} = {witness} limit 1)
-                select from {name} t, witness where {number} < pillion_number and {time} > pillion_time
-                    and {time} between {committed} and clock_timestamp() and {is_later_transaction} limit 1",
-                name = self.tables[table].quoted(),
-                number = chronology.row_number(identity),
-                time = self.time(table),
-                committed = timestamp(witness.time_ms + 1),
-                id = identifier(&self.config.router.event_id),
-                witness = literal(&witness.id),
-            );
-            if self.client.query_opt(&query, &[]).await?.is_some() && !chronology.has_restarted(self.client).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Whether a row is later than the table's witness, but has no higher number. A service's own times can cause that too.
-    async fn may_have_restarted_in_gap(&self, table: usize, sequence: &str, witnesses: &Witnesses) -> Result<bool> {
-        let Some((_, witness)) = witnesses.iter().find(|(name, _)| self.table_of(name) == Some(table)) else {
-            return Ok(true);
-        };
-        let query = format!(
-            "select from {name} where {time} between {committed} and clock_timestamp() and {id} <> {witness}
-               and {sequence} <= (select min({sequence}) from {name} where {id} = {witness}) limit 1",
-            name = self.tables[table].quoted(),
-            time = self.time(table),
-            committed = timestamp(witness.time_ms + 1),
-            id = identifier(&self.config.router.event_id),
-            witness = literal(&witness.id),
-        );
-        Ok(self.client.query_opt(&query, &[]).await?.is_some())
     }
 }
 

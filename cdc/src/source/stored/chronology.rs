@@ -2,7 +2,11 @@
 //!
 //! Recovery, pruning, the audit, republishing and doctor all use this description, so that they agree about a row.
 
+mod order;
+
 use thiserror::Error;
+
+pub(crate) use self::order::{Order, Start};
 
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError, TableName};
@@ -86,7 +90,8 @@ impl Chronology {
             };
             columns.push(Column { name: row.try_get(0)?, kind, default: row.try_get(3)? });
         }
-        let is_tracked = "select current_setting('track_commit_timestamp') = 'on'";
+        let is_tracked = "select current_setting('track_commit_timestamp') = 'on'
+            and has_function_privilege('pg_xact_commit_timestamp(xid)', 'execute')";
         let has_commit_times = client.query_one(is_tracked, &[]).await?.try_get(0)?;
         Ok(Self { table: table.clone(), columns, event_column: router.event_timestamp.clone(), has_commit_times })
     }
@@ -104,6 +109,11 @@ impl Chronology {
     /// Whether each row has the time of its insert, and not that of its transaction's start or of another clock.
     pub(crate) fn has_exact_times(&self) -> bool {
         self.insert_time().is_some_and(Column::is_exact)
+    }
+
+    /// Whether the server records the time of each commit.
+    pub(crate) fn has_commit_times(&self) -> bool {
+        self.has_commit_times
     }
 
     /// The identity column. It is the best evidence of the order, because a service can override a time's default.
@@ -132,32 +142,6 @@ impl Chronology {
             literal(&sequence.name),
         );
         format!("case when xmin = ({adding_transaction}) then 0 else {} end", sequence.quoted())
-    }
-
-    /// Whether the identity column has started again, as it does after a move by logical replication, which copies no sequences.
-    /// Either a number occurs twice, or the lowest one has both a later time and a later transaction than the highest.
-    pub(crate) async fn has_restarted(&self, client: &Client) -> Result<bool, ControlError> {
-        let (Some(identity), Ok(time)) = (self.identity(), self.write_time()) else { return Ok(false) };
-        let (table, number) = (self.table.quoted(), identity.quoted());
-        let rows = format!("select {time}, age(xmin) from {table} t order by t.{number}");
-        let query = format!(
-            "select exists (select from {table} group by {number} having count(*) > 1)
-                or exists (select from ({rows} limit 1) lowest (written, age), ({rows} desc limit 1) highest (written, age)
-                    where lowest.written > highest.written and lowest.age < highest.age)"
-        );
-        Ok(client.query_one(&query, &[]).await?.try_get(0)?)
-    }
-
-    /// Whether a row is much older than its predecessor by identity. It is backdated, or the sequence has started again.
-    pub(crate) async fn has_receding_times(&self, client: &Client) -> Result<bool, ControlError> {
-        let (Some(identity), Ok(time)) = (self.identity(), self.write_time()) else { return Ok(false) };
-        let query = format!(
-            "select from (select {time}, lag({time}) over (order by {}, {time}) from {} t) times (own, previous)
-             where own < previous - interval '1 minute' limit 1",
-            self.row_number(identity),
-            self.table.quoted(),
-        );
-        Ok(client.query_opt(&query, &[]).await?.is_some())
     }
 
     /// Whether a recovery can order the rows, in an outbox of `table_count` tables. Only times compare across tables.
