@@ -13,7 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict};
 use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
-use super::outbox::{Outbox, Selected};
+use super::outbox::{Candidate, Outbox, Selected};
 use super::tails::{self, Retention, header};
 use super::{Attempt, Plan};
 use crate::config::OnError;
@@ -56,6 +56,7 @@ pub(super) struct Row {
     pub(super) key: u64,
     pub(super) topic: u32,
     pub(super) time_ms: Option<i64>,
+    pub(super) commit_micros: Option<i64>,
     pub(super) is_found: bool,
     /// Whether its record's timestamp follows the last streamed commit.
     pub(super) has_late_record: bool,
@@ -96,6 +97,8 @@ pub(super) struct Later {
     /// It was found, but is too new to have been streamed.
     is_republished: bool,
     is_missing: bool,
+    /// The commit time of the next missing row.
+    commit_micros: Option<i64>,
 }
 
 struct Scan {
@@ -203,10 +206,13 @@ impl Judge {
                 let may_be_late =
                     may_repeat || may_be_deleted || row.has_letter || self.may_have_skipped || later.is_republished;
                 let has_weak_order = !self.has_exact_order && (later.is_found || later.is_missing);
-                if has_weak_order || later.is_found && may_be_late {
+                // In a table with updates, the rows are not ordered by their commit times.
+                let is_committed_later = later.commit_micros.is_some() && row.commit_micros > later.commit_micros;
+                if has_weak_order || is_committed_later || later.is_found && may_be_late {
                     self.report(Risk::Reordered, row);
                 }
                 self.later.is_missing = true;
+                self.later.commit_micros = row.commit_micros;
                 self.missing.insert(row.number);
             }
         }
@@ -283,7 +289,8 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
         *oldest_ms = candidate.time_ms.unwrap_or(0).min(*oldest_ms);
         let key = event.key.as_ref().map_or(0, |key| hash(&[event.topic.as_bytes(), key]) as u64);
         let order = event_hash(&event.topic, id, &event.key, &event.value);
-        rows.push(Row { order, number, key, topic: *topic, time_ms: candidate.time_ms, has_letter, ..Row::default() })?;
+        let Candidate { time_ms, commit_micros, .. } = candidate;
+        rows.push(Row { order, number, key, topic: *topic, time_ms, commit_micros, has_letter, ..Row::default() })?;
     }
     let witness = |(table, (id, xid)): (usize, (Bytes, u32))| {
         (
@@ -376,7 +383,7 @@ async fn describe(judge: &Judge, outbox: &Outbox<'_>, router: &Router) -> Result
             }
             Risk::Superseded => "are not published, because their compacted topic has a later event of their key",
             Risk::Reordered => {
-                "may be out of order with other events of their keys, because a later one is published or created_at lacks DEFAULT clock_timestamp()"
+                "may be out of order with other events of their keys, because a later one is published, their commit times disagree, or created_at lacks DEFAULT clock_timestamp()"
             }
         };
         let ids = Vec::from_iter(rows.iter().filter_map(|row| examples.get(row).map(String::as_str)));
@@ -410,7 +417,7 @@ fn hash(parts: &[&[u8]]) -> u128 {
 }
 
 impl Entry for Row {
-    const SIZE: usize = 44;
+    const SIZE: usize = 52;
 
     fn encode(&self, bytes: &mut Vec<u8>) {
         bytes.put_u128(self.order);
@@ -418,6 +425,7 @@ impl Entry for Row {
         bytes.put_u64(self.key);
         bytes.put_u32(self.topic);
         bytes.put_i64(self.time_ms.unwrap_or(i64::MIN));
+        bytes.put_i64(self.commit_micros.unwrap_or(i64::MIN));
         bytes.put_u8(self.is_found.into());
         bytes.put_u8(self.has_late_record.into());
         bytes.put_u8(self.is_id_taken.into());
@@ -431,6 +439,7 @@ impl Entry for Row {
             key: bytes.get_u64(),
             topic: bytes.get_u32(),
             time_ms: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
+            commit_micros: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
             is_found: bytes.get_u8() == 1,
             has_late_record: bytes.get_u8() == 1,
             is_id_taken: bytes.get_u8() == 1,

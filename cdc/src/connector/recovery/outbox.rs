@@ -13,7 +13,8 @@ use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{
-    self, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, limit_row, mark_withheld, widen,
+    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, limit_row, mark_withheld,
+    widen,
 };
 
 const FETCH_ROWS: u32 = 4096;
@@ -42,6 +43,8 @@ pub(super) struct Candidate {
     pub(super) table: usize,
     pub(super) time_ms: Option<i64>,
     pub(super) xid: u32,
+    /// The time of its commit in microseconds since 1970, if the server has recorded that.
+    pub(super) commit_micros: Option<i64>,
     pub(super) cells: Vec<Cell>,
 }
 
@@ -92,7 +95,11 @@ impl<'a> Outbox<'a> {
     /// Whether a table without times is known to have been updated, which makes its rows look new.
     pub(super) async fn has_untimed_updates(&self) -> Result<bool> {
         let untimed = self.tables.iter().zip(&self.chronologies).filter(|(_, it)| it.insert_time().is_none());
-        let oids = array(untimed.flat_map(|(table, _)| table.catalog.leaves()).map(|it| it.oid));
+        self.has_updates(untimed.map(|(table, _)| table)).await
+    }
+
+    async fn has_updates(&self, tables: impl Iterator<Item = &Table>) -> Result<bool> {
+        let oids = array(tables.flat_map(|table| table.catalog.leaves()).map(|leaf| leaf.oid));
         let query = "select from unnest($1::oid[]) oid where pg_stat_get_tuples_updated(oid) > 0 limit 1";
         Ok(self.client.query_opt(query, &[&oids]).await?.is_some())
     }
@@ -172,8 +179,15 @@ impl<'a> Outbox<'a> {
             sort_keys.push(self.sort_keys(table, order));
         }
 
-        // Three values precede the columns, and the sizes of the withheld values follow them.
-        let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 4;
+        // A copy's commit times are those of the copying, and an update replaces a row's.
+        let has_commit_times = bound.xid.is_some() && self.chronologies.iter().all(Chronology::has_commit_times);
+        let committed = if has_commit_times { COMMIT_TIME } else { "NULL::timestamptz" };
+        let is_ordered_by_commit = has_commit_times && !self.has_updates(self.tables.iter()).await?;
+        let commit_key = if is_ordered_by_commit { COMMIT_TIME } else { "NULL::timestamptz" };
+        let commit_micros = format!("(1000000 * extract(epoch FROM {committed}))::int8");
+
+        // Four values precede the columns, and the sizes of the withheld values follow them.
+        let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 5;
         let ids = TransactionIds::Xmin { next: self.next_xid };
         let of_table = |(index, table): (usize, &Table)| {
             let time = self.time(index);
@@ -189,7 +203,7 @@ impl<'a> Outbox<'a> {
                 (Some(xid), _) => ids.at_least(xid),
                 (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
             };
-            let leading = [&*index.to_string(), &milliseconds(&time), "xmin"];
+            let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &commit_micros];
             let columns = table.limited_values(self.config.row_bytes_max);
             // A union needs equal types, but converting to text before the sort is slow.
             let values = if self.tables.len() == 1 {
@@ -198,7 +212,7 @@ impl<'a> Outbox<'a> {
                 texts(table, &leading, &columns, width)
             };
             format!(
-                "SELECT {values}, {}, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
+                "SELECT {values}, {commit_key} AS committed, {}, {} AS writer, cmin::text::int8 AS command, tableoid AS leaf, ctid AS tuple FROM {} WHERE {} AND ({condition})",
                 sort_keys[index],
                 ids.value(),
                 table.quoted(),
@@ -207,7 +221,8 @@ impl<'a> Outbox<'a> {
         };
         let rows = Vec::from_iter(self.tables.iter().enumerate().map(of_table)).join(" UNION ALL ");
         let columns = Vec::from_iter((0..width).map(|index| format!("c{index}"))).join(", ");
-        let order = "place NULLS FIRST, number, writer, command, leaf, tuple";
+        // The rows without a commit time were written before the server began to record it.
+        let order = "committed NULLS FIRST, place NULLS FIRST, number, writer, command, leaf, tuple";
         let query = format!("SELECT {columns} FROM ({rows}) candidates ({columns}) ORDER BY {order}");
         let settings = "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off";
         self.client.batch_execute(&format!("{settings}; DECLARE candidates SCROLL CURSOR FOR {query}")).await?;
@@ -285,11 +300,12 @@ impl Candidates<'_> {
         let (Some(table), time_ms, Some(xid)) = (table, number(1), number(2)) else {
             return Err(RecoveryError::Refused("the server returned a malformed row".to_owned()));
         };
-        cells.drain(..3);
+        let commit_micros = number(3);
+        cells.drain(..4);
         cells.truncate(self.outbox.tables[table].relation.columns.len() + 1);
         mark_withheld(&mut cells);
         limit_row(&mut cells, self.outbox.config.row_bytes_max);
-        Ok(Some(Candidate { table, time_ms, xid: xid as u32, cells }))
+        Ok(Some(Candidate { table, time_ms, xid: xid as u32, commit_micros, cells }))
     }
 }
 

@@ -14,7 +14,8 @@ use crate::router::RouterOptions;
 
 /// The time column of the tables that pillion creates.
 const CREATED_AT: &str = "created_at";
-const COMMIT_TIME: &str = "pg_xact_commit_timestamp(xmin)";
+/// SQL for the time of a row's commit, which needs [`Chronology::has_commit_times`].
+pub(crate) const COMMIT_TIME: &str = "pg_xact_commit_timestamp(xmin)";
 
 /// A sequence whose values are cached, or handed out in blocks, is not in the order of insertion.
 const COLUMNS: &str = "select attname::text, atttypid = 'timestamptz'::regtype, atttypid = 'timestamp'::regtype,

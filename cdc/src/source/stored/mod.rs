@@ -16,7 +16,7 @@ use crate::postgres::profile::FULL_SCAN;
 use crate::postgres::quoting::literal;
 
 pub use chronology::NoRowTime;
-pub(crate) use chronology::{Chronology, Order, RowTime, Start};
+pub(crate) use chronology::{COMMIT_TIME, Chronology, Order, RowTime, Start};
 pub(crate) use oversized::mark_withheld;
 pub(crate) use rows::{Rows, limit_row};
 pub(crate) use table::{Table, TableError, TableReader};

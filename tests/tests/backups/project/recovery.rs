@@ -23,6 +23,33 @@ async fn times_that_the_service_sets_do_not_reorder_a_recovery() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn commit_timestamps_order_a_recovery_unless_rows_were_updated() -> Result<()> {
+    for is_updated in [false, true] {
+        let project = Project::new("track_commit_timestamp=on", "").await?;
+        project.stop(project.run_with_history().await?).await?;
+        project.drop_slots().await?;
+        // An ORM inserts the event before it locks the order, so the later insert may commit first.
+        let slow = project.orders().await?;
+        slow.batch_execute(&format!("BEGIN; {} VALUES ('order', 'k', 'Placed', '5')", super::INSERT)).await?;
+        project.send(4..=4).await?;
+        slow.batch_execute("COMMIT").await?;
+        if is_updated {
+            project.execute("UPDATE pillion.outbox SET type = type WHERE payload = '1'").await?;
+            until(&slow, "SELECT pg_stat_get_tuples_updated('pillion.outbox'::regclass) > 0").await?;
+        }
+
+        let running = project.run().await?;
+        if is_updated {
+            until_problems(&running, |list| list.contains("may be out of order")).await?;
+        } else {
+            project.assert_delivered(&running, 5).await?;
+            until_healthy(&running).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_publication_is_recovered_and_its_rows_are_pruned() -> Result<()> {
     let project = Project::new(THREE_SLOTS, "outbox.retention.ms = '5s'\nbackup.interval.ms = 1000").await?;
     let running = project.run_with_history().await?;
