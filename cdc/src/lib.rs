@@ -88,6 +88,7 @@ pub mod internal {
     pub use crate::postgres::quoting::shell_word;
     pub use crate::progress::gap::{Gap, GapCause};
     pub use crate::schedule::{Timer, inspect_schedule, timers};
+    pub use crate::setup::notes::{has_notes, notes_statements};
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::sending::missing_sending_functions;
     pub use crate::setup::service::{Readiness, apply_outbox, outbox_statements, readiness, sending_statements};

@@ -9,7 +9,7 @@ use crate::postgres::profile::ALTER_TABLE;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, REPLICA_SET_TABLE, TableName};
 use crate::setup::service::{empty_publication, is_project_schema};
-use crate::setup::{LOCK, sending};
+use crate::setup::{LOCK, notes, sending};
 use crate::subscription::{SubscriptionConfig, function_names, table_names};
 
 const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
@@ -47,6 +47,13 @@ impl Objects {
             objects.own_tables.push(TableName { schema: "public".to_owned(), name: REPLICA_SET_TABLE.to_owned() });
         }
         objects
+    }
+
+    /// Adds the table of notes.
+    #[must_use]
+    pub fn with_notes(mut self) -> Self {
+        self.own_tables.push(notes::table());
+        self
     }
 
     /// The statements that give the objects to the database's owner where that is possible, and let it read the others.
@@ -112,9 +119,11 @@ END"
             "SELECT name FROM (
                 SELECT 'table ' || oid::regclass, relowner FROM pg_class WHERE oid IN ({})
                 UNION ALL SELECT 'publication ' || pubname, pubowner FROM pg_publication WHERE pubname = ANY ({})
+                UNION ALL SELECT 'large object ' || objoid, lomowner FROM {}
             ) objects (name, holder) WHERE NOT pg_has_role({DATABASE_OWNER}, holder, 'MEMBER')",
             oids("to_regclass", self.own_tables.iter().map(TableName::quoted)),
-            text_array(self.publications.iter().cloned())
+            text_array(self.publications.iter().cloned()),
+            notes::large_objects()
         );
         control.client().query(&query, &[]).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
     }

@@ -18,9 +18,9 @@ use crate::postgres::profile::{ALTER_TABLE, SLOT_PEEK};
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
-use crate::progress::SourceName;
+use crate::progress::{DatabaseNote, NOTES_TABLE, SourceName, can_use_notes};
 use crate::setup::service::is_project_schema;
-use crate::setup::{LOCK, sending};
+use crate::setup::{LOCK, notes, sending};
 use crate::source::polling::identity::identify;
 use crate::subscription::{TABLE_COMMENT, function_names, table_names};
 
@@ -208,6 +208,9 @@ impl Removal {
         }
         if !self.plan.slots.is_empty() || publication.is_some() {
             self.add_unpublished(slot, publication.as_ref()).await;
+            let is_last = others.iter().all(|other| other.capture.is_enabled())
+                && found.slots.iter().all(|it| self.plan.slots.contains(&it.name));
+            self.add_notes(slot, is_last).await?;
         }
         let Some(Publication { name, is_owned, publishes_deletes, tables }) = publication else { return Ok(()) };
         // An active slot of another process does not reveal its publication.
@@ -296,6 +299,19 @@ impl Removal {
             let count = count.map_or("an unknown number".to_owned(), |count| count.to_string());
             self.plan.losses.push(format!("events that were not published: {count}"));
         }
+    }
+
+    /// Adds the connector's notes, or their table if no other connector uses it.
+    async fn add_notes(&mut self, slot: &str, is_last: bool) -> Result<()> {
+        if !can_use_notes(self.control.client(), &["SELECT", "DELETE"]).await? {
+            return Ok(());
+        }
+        if is_last {
+            return self.add_table(&notes::table()).await;
+        }
+        let names = [DatabaseNote::Claim, DatabaseNote::EventsWithoutRows].map(|note| literal(&note.name(slot)));
+        self.plan.statements.push(format!("DELETE FROM {NOTES_TABLE} WHERE name IN ({});", names.join(", ")));
+        Ok(())
     }
 
     async fn add_outbox(

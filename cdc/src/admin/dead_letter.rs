@@ -21,7 +21,7 @@ use crate::config::ConnectorConfig;
 use crate::postgres::profile::REPLAY;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, ControlError};
-use crate::progress::SourceName;
+use crate::progress::{NOTES_TABLE, SourceName, can_use_notes};
 use crate::source::polling::identity;
 
 #[cfg(test)]
@@ -203,19 +203,28 @@ impl<'a> RowWriter<'a> {
 
     /// Whether a transaction with this receipt has committed.
     pub(super) async fn has_receipt(&self, receipt: &str) -> Result<bool, WriteBackError> {
-        let query = "select exists (select from pg_description where classoid = 'pg_largeobject'::regclass and description = $1)";
-        Ok(self.control.client().query_one(query, &[&receipt]).await?.try_get(0)?)
+        let client = self.control.client();
+        let mut query =
+            "select from pg_description where classoid = 'pg_largeobject'::regclass and description = $1".to_owned();
+        if can_use_notes(client, &["SELECT"]).await? {
+            query += &format!(" union all select from {NOTES_TABLE} where name = $1");
+        }
+        Ok(!client.query(&query, &[&receipt]).await?.is_empty())
     }
 
     /// Adds a receipt to the open transaction. Returns false if it exists already.
     ///
-    /// A receipt is the comment of an empty large object, the only durable thing that a role can create without a grant.
+    /// Without the table of notes, a receipt is the comment of an empty large object, which a role can create without a grant.
     pub(super) async fn add_receipt(&self, receipt: &str) -> Result<bool, WriteBackError> {
         let client = self.control.client();
         let lock = "select has_function_privilege('lo_create(oid)', 'execute') from pg_advisory_xact_lock(hashtextextended($1, 0))";
         let may_create: bool = client.query_one(lock, &[&receipt]).await?.try_get(0)?;
         if self.has_receipt(receipt).await? {
             return Ok(false);
+        }
+        if can_use_notes(client, &["SELECT", "INSERT"]).await? {
+            client.execute(&format!("insert into {NOTES_TABLE} (name) values ($1)"), &[&receipt]).await?;
+            return Ok(true);
         }
         if !may_create {
             tracing::warn!("the replay has no receipt and can be repeated, because the role may not execute lo_create");

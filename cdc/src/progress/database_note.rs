@@ -1,9 +1,16 @@
 //! Facts about an outbox that must outlast the broker, and are therefore stored in its database.
 //!
-//! Each is the comment of an empty large object, which any role can create, and which standbys, dumps and upgrades keep.
+//! They are rows of [`NOTES_TABLE`], which `pillion setup` creates. A role that cannot use that table stores each as the
+//! comment of an empty large object, which needs no privilege. Both places are always read, because an earlier release
+//! may have run since the setup.
 
 use crate::postgres::quoting::{do_block, literal};
-use crate::postgres::{Control, ControlError};
+use crate::postgres::{Client, Control, ControlError};
+
+/// One table serves all connectors of a database.
+pub(crate) const NOTES_TABLE: &str = "pillion.notes";
+/// The start of the name of each replayed dead letter's receipt.
+pub(crate) const RECEIPT_PREFIX: &str = "pillion replayed dead letter ";
 
 /// The kinds of note. Each holds a time in milliseconds since 1970.
 #[derive(Debug, Clone, Copy)]
@@ -15,46 +22,79 @@ pub(crate) enum DatabaseNote {
     EventsWithoutRows,
 }
 
+/// Whether the table exists, and the role has these privileges on it. A lookup by name would fail without `USAGE` on the schema.
+pub(crate) async fn can_use_notes(client: &Client, privileges: &[&str]) -> Result<bool, ControlError> {
+    let checks = privileges.iter().map(|name| format!(" AND has_table_privilege(c.oid, {})", literal(name)));
+    let query = format!(
+        "SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+         WHERE nspname || '.' || relname = '{NOTES_TABLE}' AND has_schema_privilege(n.oid, 'USAGE'){}",
+        String::from_iter(checks)
+    );
+    Ok(client.query_opt(&query, &[]).await?.is_some())
+}
+
 impl DatabaseNote {
     /// The note's time, or 0 if there is none.
     pub(crate) async fn load(self, control: &Control, slot: &str) -> Result<i64, ControlError> {
-        let query =
-            format!("SELECT coalesce(max(substring(description, '[0-9]{{1,18}}$')::int8), 0) {}", self.rows(slot));
+        let mut times = format!("SELECT substring(description, '[0-9]{{1,18}}$')::int8 {}", self.large_objects(slot));
+        if can_use_notes(control.client(), &["SELECT"]).await? {
+            times +=
+                &format!(" UNION ALL SELECT time_ms FROM {NOTES_TABLE} WHERE name = {}", literal(&self.name(slot)));
+        }
+        let query = format!("SELECT coalesce(max(time_ms), 0) FROM ({times}) notes (time_ms)");
         Ok(control.client().query_one(&query, &[]).await?.try_get(0)?)
     }
 
     /// A failure does not stop publishing, because a note only adds to the other evidence.
     pub(crate) async fn store(self, control: &Control, slot: &str, time_ms: i64) {
-        // Without the grant, `pg_dump` would fail for the database's owner.
-        let block = do_block(&format!(
-            "DECLARE
-                note oid := coalesce((SELECT min(objoid) {} AND pg_has_role(lomowner, 'USAGE')), lo_create(0));
-            BEGIN
-                EXECUTE format('COMMENT ON LARGE OBJECT %s IS %L', note, {} || {time_ms});
-                EXECUTE format('GRANT SELECT ON LARGE OBJECT %s TO PUBLIC', note);
-            END",
-            self.rows(slot),
-            self.prefix(slot)
-        ));
-        if let Err(error) = control.client().batch_execute(&block).await {
+        let storing = async {
+            let statement = match can_use_notes(control.client(), &["SELECT", "INSERT", "UPDATE"]).await? {
+                true => self.upsert(slot, time_ms),
+                false => self.comment(slot, time_ms),
+            };
+            Ok::<_, ControlError>(control.client().batch_execute(&statement).await?)
+        };
+        if let Err(error) = storing.await {
             let reason = pillion_trace_context::causes::text(&error);
             tracing::warn!(reason, "a note for later recoveries was not stored in the database");
         }
     }
 
-    fn rows(self, slot: &str) -> String {
+    fn upsert(self, slot: &str, time_ms: i64) -> String {
         format!(
-            "FROM pg_description JOIN pg_largeobject_metadata m ON m.oid = objoid
-             WHERE classoid = 'pg_largeobject'::regclass AND starts_with(description, {})",
-            self.prefix(slot)
+            "INSERT INTO {NOTES_TABLE} (name, time_ms) VALUES ({}, {time_ms})
+             ON CONFLICT (name) DO UPDATE SET time_ms = excluded.time_ms",
+            literal(&self.name(slot))
         )
     }
 
-    fn prefix(self, slot: &str) -> String {
+    /// Without the grant, `pg_dump` would fail for the database's owner.
+    fn comment(self, slot: &str, time_ms: i64) -> String {
+        do_block(&format!(
+            "DECLARE
+                note oid := coalesce((SELECT min(objoid) {} AND pg_has_role(lomowner, 'USAGE')), lo_create(0));
+            BEGIN
+                EXECUTE format('COMMENT ON LARGE OBJECT %s IS %L', note, {});
+                EXECUTE format('GRANT SELECT ON LARGE OBJECT %s TO PUBLIC', note);
+            END",
+            self.large_objects(slot),
+            literal(&format!("{} at {time_ms}", self.name(slot)))
+        ))
+    }
+
+    fn large_objects(self, slot: &str) -> String {
+        format!(
+            "FROM pg_description JOIN pg_largeobject_metadata m ON m.oid = objoid
+             WHERE classoid = 'pg_largeobject'::regclass AND starts_with(description, {})",
+            literal(&format!("{} at ", self.name(slot)))
+        )
+    }
+
+    pub(crate) fn name(self, slot: &str) -> String {
         let kind = match self {
             Self::Claim => "claim v1 to",
             Self::EventsWithoutRows => "events without rows v1 in",
         };
-        literal(&format!("pillion: {kind} slot {slot} at "))
+        format!("pillion: {kind} slot {slot}")
     }
 }

@@ -30,7 +30,7 @@ use bytes::Bytes;
 
 use crate::postgres::{Lsn, ServerIdentity};
 
-pub(crate) use database_note::DatabaseNote;
+pub(crate) use database_note::{DatabaseNote, NOTES_TABLE, RECEIPT_PREFIX, can_use_notes};
 pub use overlap::Divergence;
 pub(crate) use overlap::Overlap;
 pub(crate) use reading::{ReadingError, read};

@@ -6,6 +6,7 @@
 
 mod capture;
 mod inspection;
+pub(crate) mod notes;
 pub(crate) mod partitions;
 pub(crate) mod publication;
 pub(crate) mod scheduled;

@@ -20,6 +20,7 @@ use super::states::{self, Entry, read_entries};
 use super::{Letter, LetterError, LetterId, LetterState, States, access, copies, scan, state_topic, transactional_id};
 use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
+use crate::progress::RECEIPT_PREFIX;
 use crate::readback::is_unknown;
 
 /// A crashed resolver delays readers of the states for about this long.
@@ -234,7 +235,7 @@ impl<'a> Resolver<'a> {
                 return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
             }
         }
-        let (receipt, is_forced) = (format!("pillion replayed dead letter {id}"), self.forced == Some(id));
+        let (receipt, is_forced) = (format!("{RECEIPT_PREFIX}{id}"), self.forced == Some(id));
         if !is_forced && writer.has_receipt(&receipt).await? {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }

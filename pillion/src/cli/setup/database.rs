@@ -7,8 +7,8 @@ use pillion_cdc::internal::backup::uses_slot;
 use pillion_cdc::internal::ownership::{Objects, is_project_schema, is_service_schema, publication_statements};
 use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
 use pillion_cdc::internal::{
-    former_connector, grants, is_from_debezium, joining_tables_with_rows, outbox_statements, schedule_statements,
-    schedule_table, skipped_rows, split_at_slot,
+    former_connector, grants, has_notes, is_from_debezium, joining_tables_with_rows, notes_statements,
+    outbox_statements, schedule_statements, schedule_table, skipped_rows, split_at_slot,
 };
 use pillion_cdc::outbox::{self, Setup};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
@@ -174,8 +174,11 @@ impl Database {
             slots.extend(slot);
         }
         migration.extend(self.grants(roles));
+        let notes = notes_statements(&self.connectors, roles.pillion);
+        let objects = self.objects(!notes.is_empty());
+        migration.extend(notes);
         migration.extend(self.subscriptions.iter().map(|config| subscription_sql(config, roles)));
-        migration.extend(self.objects().statements());
+        migration.extend(objects.statements());
         Ok((migration, slots))
     }
 
@@ -204,12 +207,13 @@ impl Database {
             }
         }
         grants::apply(&self.url, &self.grants(roles)).await?;
+        let has_notes = self.apply_notes(roles, &mut lines).await?;
         for config in &self.subscriptions {
             subscription::apply(config, &subscription_sql(config, roles)).await?;
             warn_of_exposure(DatabaseUsers { subscriptions: vec![config], ..DatabaseUsers::default() }).await?;
             lines.push(format!("set up  table {} and its functions", config.table));
         }
-        if let Some(object) = self.objects().apply(&self.url).await?.first() {
+        if let Some(object) = self.objects(has_notes).apply(&self.url).await?.first() {
             lines.push(format!(
                 "note    the database's owner does not own {object}, so it needs --no-owner to restore a dump, and an administrator for --clean"
             ));
@@ -224,13 +228,33 @@ impl Database {
         Ok(lines)
     }
 
-    fn objects(&self) -> Objects {
-        Objects::of(&self.connectors, &self.subscriptions, self.is_arbiter)
+    /// Returns whether the table of notes is set up, and adds a line to the summary if it should be but is not.
+    async fn apply_notes(&self, roles: Roles<'_>, lines: &mut Vec<String>) -> Result<bool> {
+        let statements = notes_statements(&self.connectors, roles.pillion);
+        if statements.is_empty() {
+            return Ok(false);
+        }
+        grants::apply(&self.url, &statements).await?;
+        let is_set_up = has_notes(&self.url).await?;
+        if !is_set_up {
+            lines.push(
+                "note    this role cannot set up the table pillion.notes, so a recovery creates a large object instead. \
+                 Run the setup as an administrator"
+                    .to_owned(),
+            );
+        }
+        Ok(is_set_up)
+    }
+
+    fn objects(&self, has_notes: bool) -> Objects {
+        let objects = Objects::of(&self.connectors, &self.subscriptions, self.is_arbiter);
+        if has_notes { objects.with_notes() } else { objects }
     }
 
     fn grants(&self, roles: Roles<'_>) -> Vec<String> {
         let of_pillion = roles.pillion.into_iter().flat_map(|role| grants::of_pillion(role, self.is_arbiter));
-        of_pillion.chain(self.connectors.iter().flat_map(|config| grants::of_service(config, roles.worker))).collect()
+        let of_services = self.connectors.iter().flat_map(|config| grants::of_service(config, roles.worker));
+        of_pillion.chain(of_services).collect()
     }
 
     fn require_url(&self) -> Result<()> {
