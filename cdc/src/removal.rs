@@ -21,7 +21,7 @@ use crate::preflight::creation_note;
 use crate::progress::{DatabaseNote, NOTES_TABLE, SourceName, can_use_notes};
 use crate::setup::service::is_project_schema;
 use crate::setup::{LOCK, notes, sending};
-use crate::source::polling::identity::identify;
+use crate::source::polling::identity::{identify, streamed_system_id};
 use crate::subscription::{TABLE_COMMENT, function_names, table_names};
 
 /// A running subscription updates its tables more often than this.
@@ -146,7 +146,11 @@ impl Removal {
         if self.value(&is_elsewhere).await? {
             return Ok(None);
         }
-        Ok(Some(SourceName { system_id: identify(&self.control).await?.system_id, slot: slot.to_owned() }))
+        let system_id = match self.plan.slots.is_empty() {
+            true => identify(&self.control).await?.system_id,
+            false => streamed_system_id(&self.control, slot).await?,
+        };
+        Ok(Some(SourceName { system_id, slot: slot.to_owned() }))
     }
 
     /// Adds the tables and functions of a subscription.

@@ -7,7 +7,7 @@ use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::progress::SourceName;
 use crate::publish::{Cluster, PublishError};
-use crate::source::polling::identity::identify;
+use crate::source::polling::identity::system_id;
 use crate::source::{ReplicationError, of_control};
 
 /// Each slot with the tables of its publication: the one that records its creation, or the default one, or else `$1`.
@@ -66,7 +66,7 @@ pub(super) async fn check(config: &ConnectorConfig, cluster: &impl Cluster) -> R
         if config.delivery == Delivery::AtLeastOnce {
             return Ok(slots.iter().any(|it| it.name == slot));
         }
-        let system_id = identify(&control).await.map_err(of_control)?.system_id;
+        let system_id = system_id(&control, config).await.map_err(of_control)?;
         match cluster.stored_progress(&SourceName { system_id, slot: slot.to_owned() }).await {
             Ok(progress) => Ok(progress.is_some()),
             // The ACLs may hide another connector's progress.

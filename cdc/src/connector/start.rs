@@ -72,6 +72,9 @@ pub(crate) fn accepted_gap(
         StartError::SlotAhead { published, .. } | StartError::SlotGone { published, .. } => {
             format!("the events between {published} and {confirmed} were skipped")
         }
+        StartError::Timeline { published, was, .. } if server.hides_fork_from(was) => {
+            format!("the server does not report whether it has the commits that were published before {published}")
+        }
         StartError::ServerBehind { published, .. } | StartError::Timeline { published, .. } => {
             format!("a failover or a restore lost commits that were published before {published}")
         }

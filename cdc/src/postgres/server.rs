@@ -1,6 +1,9 @@
 //! The identity of a server, as its replication connection reports it.
 
+use std::sync::Once;
 use std::time::Duration;
+
+use pillion_trace_context::causes;
 
 use super::lsn::Lsn;
 use super::url::PostgresUrl;
@@ -18,12 +21,19 @@ pub(crate) struct ServerIdentity {
     /// Its timeline: one more after each failover.
     pub(crate) timeline: u32,
     /// The timelines it descends from, each with the position at which it was left (TIMELINE_HISTORY); `None` where
-    /// positions are not those of the log.
+    /// positions are not those of the log. The list is empty on the first timeline, and if the server refuses that command.
     pub(crate) ancestors: Option<Vec<(u32, Lsn)>>,
     /// How far its log is flushed.
     pub(crate) flush_lsn: Lsn,
     /// Where the slot stood when the session took it.
     pub(crate) slot: SlotPosition,
+}
+
+impl ServerIdentity {
+    /// Whether the server may descend from `timeline`, but does not report where it has left it.
+    pub(crate) fn hides_fork_from(&self, timeline: u32) -> bool {
+        timeline < self.timeline && self.ancestors.as_ref().is_some_and(Vec::is_empty)
+    }
 }
 
 /// A replication slot, as its new owner found it.
@@ -67,8 +77,16 @@ pub(crate) async fn identify(walsender: &mut Walsender) -> Result<ServerIdentity
         0 | 1 => Vec::new(),
         _ => match walsender.command(&format!("TIMELINE_HISTORY {timeline}")).await {
             Ok(file) => ancestors(file.get(1).map_or("", String::as_str)),
-            // A copy may have been restored without it; then the server still answers.
-            Err(_) => walsender.command("IDENTIFY_SYSTEM").await.map(|_| Vec::new())?,
+            // A provider may refuse the command, and a copy may lack the file. Such a server still responds.
+            Err(error) => {
+                walsender.command("IDENTIFY_SYSTEM").await?;
+                static LOGGED: Once = Once::new();
+                LOGGED.call_once(|| {
+                    let reason = causes::text(&error);
+                    tracing::warn!(reason, "the server does not report its timeline history, so a failover is checked against the outbox table");
+                });
+                Vec::new()
+            }
         },
     });
     Ok(ServerIdentity { system_id, timeline, ancestors, flush_lsn, slot: SlotPosition::default() })

@@ -72,7 +72,7 @@ pub enum StartError {
     },
     /// Another history of the database.
     #[error(
-        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all: a failover lost commits, or a backup was restored. {RECOVER}. (A start with --accept-timeline or accept.timeline=true continues from the point where the timelines diverge.)"
+        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all. A failover may have lost commits, a backup may have been restored, or the server may not report its history. {RECOVER}. (A start with --accept-timeline or accept.timeline=true continues from the point where the timelines diverge.)"
     )]
     Timeline {
         /// The progress record's end.

@@ -132,7 +132,7 @@ pub async fn republish_with<C: Cluster>(
 ) -> Result<Republished, RepublishError> {
     let router = config.new_router()?;
     // On a connection of its own: a query that the role may not run would abort the transaction.
-    let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
+    let system_id = identity::system_id(&Control::connect(&config.postgres).await?, config).await?;
     let (control, tables) = begin(config, from).await?;
     let client = control.client();
     if let Some(holder) = reader(client, config).await? {
@@ -167,7 +167,7 @@ pub async fn republish_with<C: Cluster>(
 pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool) -> Result<String, RepublishError> {
     let failed = |source: Box<dyn std::error::Error + Send + Sync>| RepublishError::Row { id: id.to_owned(), source };
     let router = config.new_router()?;
-    let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
+    let system_id = identity::system_id(&Control::connect(&config.postgres).await?, config).await?;
     let (own, mut open) = (letters_source(config).await?, None);
     let cluster = letters::connect(config).await.map_err(|error| failed(error.into()))?;
     let searched = letters::each_open(&cluster, config, |letter| {

@@ -3,7 +3,7 @@
 //! docs/contributing/connector.md#terms defines anchor, horizon and witness.
 
 use super::Doubt;
-use super::bound::{Bound, CLOCK_MARGIN_MS, keeps_transactions, may_be_pruned_unseen, shared_history, was_pruned};
+use super::bound::{Bound, CLOCK_MARGIN_MS, has_reached, keeps_transactions, may_be_pruned_unseen, was_pruned};
 use crate::postgres::ServerIdentity;
 use crate::progress::Progress;
 use crate::progress::anchor::{Anchor, Point, Witnesses};
@@ -113,17 +113,17 @@ impl Facts {
     /// Returns the point at which the gap begins, and the doubt if the database lacks something from before it.
     fn choose_point<'a>(&self, anchored: &'a AnchorFacts) -> (&'a Point, &'a PointFacts, Option<Doubt>) {
         let AnchorFacts { anchor, current, earlier } = anchored;
-        let has_reached =
-            |point: &Point| point.horizon.lsn <= shared_history(&self.server, point.horizon.timeline).as_u64();
+        let has_reached = |point: &Point| has_reached(&self.server, &point.horizon);
         let missing = self.missing_witness(anchor, &anchor.current, current);
         let lacks_current = match missing {
             _ if self.has_lost_commits => true,
             // An interrupted recovery has replaced the position that showed the lost commits.
             Some(_) => self.progress.as_ref().is_some_and(Progress::is_recovering),
-            None => !has_reached(&anchor.current),
+            // Without a history, the witnesses decide, as they do for a replaced server.
+            None => has_reached(&anchor.current) == Some(false),
         };
         match earlier {
-            Some(earlier) if lacks_current && has_reached(&anchor.earlier) => {
+            Some(earlier) if lacks_current && has_reached(&anchor.earlier) != Some(false) => {
                 (&anchor.earlier, earlier, self.missing_witness(anchor, &anchor.earlier, earlier))
             }
             _ if self.has_lost_commits => (&anchor.current, current, Some(Doubt::Rewound)),

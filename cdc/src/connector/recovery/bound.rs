@@ -63,10 +63,21 @@ impl Bound {
     }
 }
 
-/// The position up to which `server` has the WAL of a timeline of its own system.
-pub(super) fn shared_history(server: &ServerIdentity, timeline: u32) -> Lsn {
+/// The position up to which `server` has the WAL of a timeline of its own system. `None` if it does not report that.
+pub(super) fn shared_history(server: &ServerIdentity, timeline: u32) -> Option<Lsn> {
+    if timeline == server.timeline {
+        return Some(server.flush_lsn);
+    }
+    if server.hides_fork_from(timeline) {
+        return None;
+    }
     let fork = server.ancestors.iter().flatten().find(|(ancestor, _)| *ancestor == timeline);
-    if timeline == server.timeline { server.flush_lsn } else { fork.map_or(Lsn::ZERO, |(_, lsn)| *lsn) }
+    Some(fork.map_or(Lsn::ZERO, |(_, lsn)| *lsn))
+}
+
+/// Whether `server` has the WAL up to a horizon of its own system. `None` if that is unknown.
+pub(super) fn has_reached(server: &ServerIdentity, horizon: &Horizon) -> Option<bool> {
+    shared_history(server, horizon.timeline).map(|end| horizon.lsn <= end.as_u64())
 }
 
 /// Whether the horizon's transaction id still divides the rows. `found` are the point's witnesses as they are now.
@@ -82,7 +93,7 @@ pub(super) fn keeps_transactions(
         return are_unchanged && !found.is_empty();
     }
     // A savepoint gives a row another id, and so does a rewrite of the table, which only times or older rows expose.
-    point.horizon.lsn <= shared_history(server, point.horizon.timeline).as_u64() && (are_unchanged || excludes_rewrite)
+    has_reached(server, &point.horizon) == Some(true) && (are_unchanged || excludes_rewrite)
 }
 
 /// Whether `outbox.retention.ms` explains a witness's absence, and cannot have deleted a row of the gap.

@@ -53,7 +53,9 @@ impl Diagnosis {
         };
         let was_read = matches!(cause, Cause::Ahead(_)) && !server.slot.is_new;
         let has_lost_commits = stored.as_ref().is_some_and(|Stored { progress, .. }| {
-            let is_rewound = progress.commit_lsn >= shared_history(&server, progress.timeline);
+            // No server has a commit that lies beyond the end of its WAL.
+            let shared_end = shared_history(&server, progress.timeline).unwrap_or(server.flush_lsn);
+            let is_rewound = progress.commit_lsn >= shared_end;
             cause == Cause::Diverged || progress.system_id == server.system_id && is_rewound
         });
         let mut diagnosis = Self::new(attempt, &outbox, server, stored, cause.to_string(), has_lost_commits).await?;

@@ -60,7 +60,7 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
     if attempt.config.capture.is_enabled() {
         return Ok(match tables::cause(attempt).await? {
             Some(Cause::Rewound | Cause::Diverged) => Lineage::Rewound(advice(None)),
-            Some(Cause::Replaced { .. }) => Lineage::Unclear,
+            Some(Cause::Replaced { .. } | Cause::UnknownFork) => Lineage::Unclear,
             _ => intact,
         });
     }

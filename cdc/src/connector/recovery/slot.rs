@@ -32,6 +32,8 @@ pub(super) enum Cause {
     Replaced { was: String, is: String },
     #[error("the server failed over or was restored")]
     Rewound,
+    #[error("the server is on a later timeline, and does not report where that began")]
+    UnknownFork,
     #[error("the server was restored, and has other rows at published positions")]
     Diverged,
     #[error("replication slot {0} does not exist or is invalidated")]
@@ -64,6 +66,11 @@ impl Cause {
         let cause = match progress::check(server, &name, progress, Choices::default()) {
             _ if progress.is_some_and(|it| it.is_recovering()) => Self::Unfinished,
             Err(StartError::System { was, is, .. }) => Self::Replaced { was, is },
+            Err(StartError::Timeline { was, .. })
+                if server.hides_fork_from(was) && progress.is_some_and(|it| it.commit_lsn < server.flush_lsn) =>
+            {
+                Self::UnknownFork
+            }
             Err(StartError::Timeline { .. } | StartError::ServerBehind { .. }) => Self::Rewound,
             _ if !has_slot => Self::Lost(name.slot),
             Err(_) => Self::Ahead(name.slot),

@@ -9,10 +9,13 @@ use super::window::Origin;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::HOLD_LOCK;
 use crate::postgres::quoting::literal;
+use crate::postgres::server;
 use crate::postgres::{Client, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition, ask};
 use crate::progress::{Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, PublishError};
 use crate::source::ReplicationError;
+
+const SYSTEM_ID: &str = "SELECT system_identifier FROM pg_control_system()";
 
 /// How often the lock's transaction is replaced, so that it does not look like a forgotten one.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -101,12 +104,37 @@ pub(crate) async fn source_name(
     control: &Control,
     config: &ConnectorConfig,
 ) -> Result<Result<SourceName, String>, ControlError> {
-    let shared = SourceName { system_id: identify(control).await?.system_id, slot: config.slot.clone() };
+    let shared = SourceName { system_id: system_id(control, config).await?, slot: config.slot.clone() };
     if config.source_options.mode != SourceMode::Polling {
         return Ok(Ok(shared));
     }
     let name = choose_name(&KafkaCluster::new(config), &shared, database(control).await?).await;
     Ok(name.map_err(|error| causes::text(&error)))
+}
+
+/// The system id in the name of the connector's progress.
+pub(crate) async fn system_id(control: &Control, config: &ConnectorConfig) -> Result<String, ControlError> {
+    match config.source_options.mode {
+        SourceMode::Polling => Ok(identify(control).await?.system_id),
+        _ => streamed_system_id(control, &config.slot).await,
+    }
+}
+
+/// The system id of a connector that streams. If the server refuses the SQL function, a replication connection reports it.
+pub(crate) async fn streamed_system_id(control: &Control, slot: &str) -> Result<String, ControlError> {
+    if let Some(system_id) = allowed(control, SYSTEM_ID).await? {
+        return Ok(system_id);
+    }
+    match server::connect(control.url(), slot).await {
+        Ok((server, _)) => Ok(server.system_id),
+        Err(error) => Err(ControlError::Refused {
+            url: control.url().to_string(),
+            reason: format!(
+                "{}. The role needs a replication connection, or EXECUTE on pg_control_system()",
+                causes::text(&error)
+            ),
+        }),
+    }
 }
 
 /// The OID of the current database.
@@ -137,7 +165,7 @@ fn lock(name: &str) -> String {
 /// Which server answers. Where the role may not ask for the system identifier, the database's object id stands for it:
 /// it survives restarts and failovers, and tells databases of one server apart, not servers.
 pub(crate) async fn identify(control: &Control) -> Result<ServerIdentity, ControlError> {
-    let system_id = match allowed(control, "SELECT system_identifier FROM pg_control_system()").await? {
+    let system_id = match allowed(control, SYSTEM_ID).await? {
         Some(system_id) => system_id,
         None => format!("database-{}", database(control).await?),
     };
