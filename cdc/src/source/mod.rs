@@ -11,6 +11,7 @@ pub(crate) mod replication;
 pub(crate) mod scripted;
 pub(crate) mod snapshot;
 pub(crate) mod stored;
+mod switch;
 #[cfg(test)]
 mod tests;
 

@@ -31,6 +31,8 @@ pub struct Flow {
     pub obstacle: Option<Obstacle>,
     /// A description of the client that consumes the slot without publishing for this connector.
     pub other_consumer: Option<String>,
+    /// A description of the server, if it is a primary that accepts no writes.
+    pub read_only: Option<String>,
 }
 
 /// A reason why PostgreSQL delivers nothing.
@@ -57,6 +59,7 @@ pub fn flow(status: &Status) -> Flow {
         is_decoding: (waits.busy_checks & 0b1111).count_ones() >= 2,
         obstacle: waits.obstacle.clone(),
         other_consumer: waits.other_consumer.clone(),
+        read_only: waits.read_only.clone(),
     }
 }
 
@@ -76,6 +79,7 @@ struct Waits {
     busy_checks: u8,
     obstacle: Option<Obstacle>,
     other_consumer: Option<String>,
+    read_only: Option<String>,
 }
 
 #[derive(Debug)]
@@ -128,6 +132,10 @@ impl SourcePosition {
 
     pub(crate) fn set_other_consumer(&self, description: Option<String>) {
         self.waits.lock().other_consumer = description;
+    }
+
+    pub(crate) fn set_read_only(&self, description: Option<String>) {
+        self.waits.lock().read_only = description;
     }
 
     pub(crate) fn clear(&self) {

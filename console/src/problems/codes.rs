@@ -76,6 +76,9 @@ codes! {
     CONNECTOR_STALLED = "connector-stalled", Critical, "not publishing",
         "The connector has had no connection for 30 s, or has published none of the waiting changes in that time.",
         "Check PostgreSQL and the broker; the connector resumes by itself.";
+    DATABASE_READ_ONLY = "database-read-only", Critical, "its database accepts no writes",
+        "The connector's server is a read-only primary, and its address leads to no writable one. It is critical after a minute.",
+        "After a switch to another server, point the database's address at that server; pillion then follows by itself. If the address has changed, restart pillion with the new one. Otherwise check the server's disk.";
     SLOT_TAKEN = "slot-taken", Critical, "another client consumes its slot",
         "Debezium, another program, or a pillion that publishes to another cluster holds the connector's slot.",
         "Stop that client, and keep it from restarting. If both are meant to run, give the newer one its own `slot.name`.";

@@ -16,6 +16,8 @@ use crate::watched::{Watched, WatchedConnector};
 const LONG_WORK_TIME: Duration = Duration::from_secs(900);
 /// A standby sees only the slot's position, which does not move within a transaction.
 const HOLDER_TIME: Duration = Duration::from_secs(300);
+/// The time that a planned switch may take.
+const SWITCH_TIME: Duration = Duration::from_secs(60);
 /// The time for which an unreadable trace context is reported.
 const CONTEXT_TIME_MS: i64 = 3_600_000;
 /// The time for which keys that have moved are reported.
@@ -51,10 +53,15 @@ pub(super) fn check(
         gap: accepted_gap(status),
         captures_tables: config.capture.is_enabled(),
     };
-    let errors =
-        [&mut facts.failure, &mut facts.seen.last_error, &mut facts.prune_error, &mut facts.flow.other_consumer]
-            .into_iter()
-            .flatten();
+    let errors = [
+        &mut facts.failure,
+        &mut facts.seen.last_error,
+        &mut facts.prune_error,
+        &mut facts.flow.other_consumer,
+        &mut facts.flow.read_only,
+    ]
+    .into_iter()
+    .flatten();
     for error in errors {
         *error = watched.shown_error(error);
     }
@@ -92,6 +99,9 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
         problems.push(codes::CONNECTOR_FAILED.of(subject, reason));
     } else {
         problems.extend(stall(subject, facts, now_ms));
+    }
+    if let Some(detail) = facts.flow.read_only.as_ref().filter(|_| facts.seen.state == State::Streaming) {
+        problems.push(codes::DATABASE_READ_ONLY.of(subject, detail).warning_for(SWITCH_TIME, 0));
     }
     problems.extend(facts.prune_error.as_ref().map(|error| codes::PRUNE_FAILING.of(subject, error)));
     if facts.seen.rows_skipped > 0 {

@@ -222,7 +222,7 @@ const ORDERS: &[Order] = &[
     },
     Order {
         folder: "cdc/src/source/",
-        modules: &["scripted", "chunks", "snapshot", "polling", "replication", "stored"],
+        modules: &["scripted", "chunks", "snapshot", "polling", "replication", "stored", "switch"],
     },
     Order {
         folder: "cdc/src/postgres/",

@@ -32,6 +32,7 @@ pub(crate) struct Control {
     url: PostgresUrl,
     task: JoinHandle<()>,
     has_unreplicated_commit: Arc<AtomicBool>,
+    is_writable: bool,
 }
 
 /// The database cannot be asked.
@@ -119,7 +120,7 @@ impl Control {
 
     /// Connects to one address and checks the server's version.
     async fn open(url: &PostgresUrl) -> Result<(Control, ServerState), ControlError> {
-        let control = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
+        let mut control = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
             open(url, NoTls).await?
         } else {
             let tls = url.tls().client_config();
@@ -131,6 +132,7 @@ impl Control {
         let row = control.client.query_one(query, &[]).await?;
         let version: String = row.try_get(0)?;
         let state = ServerState { is_standby: row.try_get(1)?, is_read_only: row.try_get(2)? };
+        control.is_writable = !state.is_read_only;
         match version.parse() {
             Ok(number) if number >= SERVER_VERSION_MIN => Ok((control, state)),
             number => {
@@ -147,6 +149,11 @@ impl Control {
 
     pub(crate) fn client(&self) -> &Client {
         &self.client
+    }
+
+    /// Whether the server accepted writes when this connection was opened.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.is_writable
     }
 
     /// Whether a commit's wait for a synchronous standby was cancelled. PostgreSQL then reports success, with a warning.
@@ -195,7 +202,7 @@ where
             }
         }
     });
-    Ok(Control { client: Client::new(client), url: url.clone(), task, has_unreplicated_commit })
+    Ok(Control { client: Client::new(client), url: url.clone(), task, has_unreplicated_commit, is_writable: false })
 }
 
 impl Drop for Control {

@@ -65,7 +65,7 @@ pub(super) async fn connect(url: &PostgresUrl) -> Result<Control, ControlError> 
             }
         }
     }
-    let Some(control) = fallback else { return Err(summary(url, failures).await) };
+    let Some((_, control)) = fallback else { return Err(summary(url, failures).await) };
     // The preferred server may be among these, and nothing else would report it.
     for (name, failure) in failures.iter().filter(|(_, failure)| failure.is_permanent()) {
         warn_once(&format!("{name} is skipped: {}", failure.reason()));
@@ -73,8 +73,19 @@ pub(super) async fn connect(url: &PostgresUrl) -> Result<Control, ControlError> 
     Ok(control)
 }
 
-/// The first connection to a server that is acceptable but not preferred is left in `fallback`.
-async fn connect_to_host(mut host: PostgresUrl, fallback: &mut Option<Control>) -> Result<Control, Failure> {
+/// The kinds of server that are used only if no better one responds, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fallback {
+    /// It may be the former primary of a planned switch.
+    ReadOnlyPrimary,
+    OtherKind,
+}
+
+/// The best connection to a server that is acceptable but not preferred is left in `fallback`.
+async fn connect_to_host(
+    mut host: PostgresUrl,
+    fallback: &mut Option<(Fallback, Control)>,
+) -> Result<Control, Failure> {
     let (limit, target) = (host.connect_timeout(), host.target());
     let ignored_file = host.load_password().err();
     ignored_file.iter().for_each(|warning| warn_once(warning));
@@ -85,9 +96,14 @@ async fn connect_to_host(mut host: PostgresUrl, fallback: &mut Option<Control>) 
     for address in addresses {
         failures.push(match timeout(limit, Control::open(&address)).await {
             Ok(Ok((control, state))) => {
-                let Some(reason) = target.mismatch(state) else { return Ok(control) };
-                if target.is_preference() {
-                    fallback.get_or_insert(control);
+                let (rank, reason) = match target.mismatch(state) {
+                    None if !target.prefers_writable(state) => return Ok(control),
+                    None => (Fallback::ReadOnlyPrimary, "it is read-only"),
+                    Some(reason) => (Fallback::OtherKind, reason),
+                };
+                let is_acceptable = rank == Fallback::ReadOnlyPrimary || target.is_preference();
+                if is_acceptable && fallback.as_ref().is_none_or(|(best, _)| rank < *best) {
+                    *fallback = Some((rank, control));
                 }
                 Failure::Mismatch(reason)
             }

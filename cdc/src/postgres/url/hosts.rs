@@ -117,6 +117,11 @@ impl Target {
         }
     }
 
+    /// Whether a writable primary among the other hosts would be better than `server`, which is of this kind.
+    pub(crate) fn prefers_writable(self, server: ServerState) -> bool {
+        matches!(self, Target::Primary | Target::PreferPrimary) && server.is_read_only
+    }
+
     /// Whether any server is accepted when none is of this kind.
     pub(crate) fn is_preference(self) -> bool {
         matches!(self, Target::PreferStandby | Target::PreferPrimary)

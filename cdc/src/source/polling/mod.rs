@@ -66,6 +66,8 @@ const XID8_TYPE: u32 = 5069;
 /// What is looked at, and how.
 #[derive(Debug, Clone)]
 pub(crate) struct Options {
+    /// The configured address, which may lead to another server than the session's.
+    pub(crate) url: PostgresUrl,
     /// The outbox tables.
     pub(crate) tables: Vec<TableName>,
     /// The publication whose row filters and column lists apply, if it exists.
@@ -95,8 +97,6 @@ pub(crate) struct Options {
 
 /// One database, polled.
 pub(crate) struct PollingSource {
-    /// The database.
-    pub(crate) url: PostgresUrl,
     /// `slot.name`: there is no slot, and the name tells connectors apart all the same.
     pub(crate) name: String,
     /// What is looked at.
@@ -117,6 +117,7 @@ impl Options {
     pub(crate) fn new(config: &ConnectorConfig) -> Options {
         let chosen = &config.source_options;
         Options {
+            url: config.postgres.clone(),
             tables: config.tables.clone(),
             publication: config.publication.clone(),
             event_payload: config.router.event_payload.clone(),
@@ -136,7 +137,7 @@ impl Options {
 impl PollingSource {
     /// The one that `config` describes.
     pub(crate) fn new(config: &ConnectorConfig) -> PollingSource {
-        let source = PollingSource::with(config.postgres.clone(), &config.slot, Options::new(config), config.auto_init);
+        let source = PollingSource::with(&config.slot, Options::new(config), config.auto_init);
         let scheduling = config.kafka.schedule.table.is_some().then(|| config.clone());
         PollingSource {
             leadership: config.kafka.leadership.clone(),
@@ -146,10 +147,9 @@ impl PollingSource {
         }
     }
 
-    fn with(url: PostgresUrl, name: &str, options: Options, auto_init: bool) -> PollingSource {
+    fn with(name: &str, options: Options, auto_init: bool) -> PollingSource {
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
         PollingSource {
-            url,
             name: name.to_owned(),
             options,
             auto_init,
@@ -253,7 +253,7 @@ impl ReplicationSource for PollingSource {
     type Session = PollingSession;
 
     async fn open(&mut self, _resume: Option<&Resume>) -> Result<(ServerIdentity, PollingSession), ReplicationError> {
-        let control = Control::connect(&self.url).await.map_err(of_control)?;
+        let control = Control::connect(&self.options.url).await.map_err(of_control)?;
         let url = control.url().clone();
         let lock = NameLock::take(control, &self.name, self.leadership.as_ref()).await?;
         let control = Control::connect(&url).await.map_err(of_control)?;

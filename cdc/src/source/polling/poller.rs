@@ -22,13 +22,15 @@ use crate::memory;
 use crate::postgres::pgoutput::Relation;
 use crate::postgres::{Control, ControlError};
 use crate::source::stored::{TableError, TableReader};
+use crate::source::switch::{SWITCHED, SwitchWatch};
 use crate::source::{ReplicationError, ReplicationEvent, of_control};
-use crate::status::Obstacle;
+use crate::status::{Obstacle, flow};
 
 /// Times that reading took to wait before the next look.
 const REST: u32 = 3;
 /// A scan may also have been slow because the server was frozen.
 const REST_MAX: Duration = Duration::from_secs(30);
+const SWITCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Looks until the session ends.
 pub(crate) struct Poller {
@@ -128,6 +130,7 @@ impl Poller {
         status.source().begin_poll();
         let (mut seen, mut number, mut tables) = self.resume(resumed).await?;
         let mut last = String::new();
+        let (mut switch, mut switch_checked) = (SwitchWatch::default(), Instant::now());
         loop {
             status.source().begin_poll();
             let (mut look, mut scan_time) = (self.look(None).await?, Duration::ZERO);
@@ -160,6 +163,13 @@ impl Poller {
             }
             if !self.has_said {
                 status.source().end_poll();
+            }
+            if switch_checked.elapsed() >= SWITCH_INTERVAL {
+                let is_drained = !self.has_said && !flow(&status).has_unpublished;
+                if switch.check(&self.control, &self.options.url, &status, is_drained).await? {
+                    return Err(Stopped::Error(ReplicationError::Lost(SWITCHED.into())));
+                }
+                switch_checked = Instant::now();
             }
             tokio::time::sleep(self.options.interval.max(REST_MAX.min(scan_time * REST))).await;
         }

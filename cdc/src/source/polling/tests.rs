@@ -16,6 +16,7 @@ const TABLE: &str = "create table outbox (id bigserial primary key, aggregatetyp
 
 fn options() -> Options {
     Options {
+        url: "postgresql://unused@localhost/unused".parse().unwrap(),
         tables: vec!["public.outbox".parse().unwrap()],
         publication: String::new(),
         event_id: "id".to_owned(),
@@ -54,7 +55,7 @@ impl Reader {
     }
 
     async fn unstarted(url: &str, options: Options, progress: Resumed) -> Result<Reader> {
-        let mut source = PollingSource::with(url.parse()?, "pillion", options, false);
+        let mut source = PollingSource::with("pillion", Options { url: url.parse()?, ..options }, false);
         let session = until_free(&mut source).await?.1;
         Ok(Reader { session, progress, relations: BTreeMap::new(), begun: Lsn::ZERO, counted: 0, rows: Vec::new() })
     }
@@ -323,7 +324,7 @@ async fn a_role_that_may_only_select_is_enough_and_a_second_poller_waits() -> Re
     assert_eq!(reader.ids(), ["7", "50", "150"]);
     assert_eq!(reader.relations.values().map(String::as_str).collect::<BTreeSet<_>>(), ["outbox", "parts"].into());
 
-    let mut second = PollingSource::with(url.parse()?, "pillion", both(), false);
+    let mut second = PollingSource::with("pillion", Options { url: url.parse()?, ..both() }, false);
     let Err(ReplicationError::SlotBusy { reason }) = second.open(None).await else { bail!("two have one name") };
     assert!(reason.contains("polls this database as pillion"), "{reason}");
     reader.session.close().await;

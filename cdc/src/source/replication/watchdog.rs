@@ -1,7 +1,7 @@
 //! Checks the server every few seconds on the control connection, while a stream is open.
 //!
-//! When the server has vanished or is shutting down, the slot is no longer ours, or the publication stops covering the
-//! outbox, the watchdog closes the stream. It does so itself, because the connector may be waiting for the broker, and a
+//! When the server has vanished, is shutting down or has been replaced, the slot is no longer ours, or the publication stops
+//! covering the outbox, the watchdog closes the stream. It does so itself, because the connector may be waiting for the broker, and a
 //! server does not finish its shutdown while a walsender's client has neither confirmed everything nor left.
 //!
 //! It also reads the server's position for the lag, warns about the WAL that the slot holds back, and runs the session's
@@ -26,6 +26,8 @@ use crate::postgres::walsender::StreamControl;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{self, CheckFailure};
 use crate::source::ReplicationError;
+use crate::source::switch::{SWITCHED, SwitchWatch};
+use crate::status::{Flow, flow};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -148,6 +150,7 @@ pub(super) struct Monitor {
     server_lsn: Arc<AtomicU64>,
     warning: RetentionWarning,
     rows: RowWatch,
+    switch: SwitchWatch,
     /// A catalog that was read while nothing was writing. It is current until this transaction id is assigned.
     catalog: Option<(u64, Catalog)>,
 }
@@ -163,6 +166,7 @@ impl Monitor {
         let (config, server_lsn, warning) = (Arc::clone(config), Arc::default(), RetentionWarning::default());
         Monitor {
             rows: RowWatch::new(&config),
+            switch: SwitchWatch::default(),
             control,
             config,
             shared,
@@ -256,6 +260,12 @@ impl Monitor {
                 "this session no longer holds slot {slot}, or the address now leads to another server"
             )));
         };
+        // This precedes the new sample, so it concerns the WAL up to the previous check.
+        let Flow { has_unreceived, has_unpublished, .. } = flow(status);
+        let is_drained = !has_unreceived && !has_unpublished;
+        if self.switch.check(&self.control, &self.config.postgres, status, is_drained).await? {
+            return Ok(Some(SWITCHED.to_owned()));
+        }
         status.lineage().renew();
         let retained_bytes = state.restart.map_or(0, |restart| server_lsn.bytes_since(restart));
         self.server_lsn.store(server_lsn.as_u64(), Ordering::Relaxed);
