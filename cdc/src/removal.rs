@@ -274,7 +274,7 @@ impl Removal {
                         SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
                     'is_shared', EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid AND prpubid <> p.oid))
                 FROM pg_publication_rel JOIN pg_class c ON c.oid = prrelid JOIN pg_namespace n ON n.oid = relnamespace
-                WHERE prpubid = p.oid ORDER BY c.oid LIMIT 1000))
+                WHERE prpubid = p.oid AND NOT puballtables ORDER BY c.oid LIMIT 1000))
              FROM pg_publication p, starts_with(obj_description(p.oid, 'pg_publication'), {}) is_noted
              WHERE is_noted OR {} = regexp_replace(pubname, '^pillion_(outbox|tables(?=_))', 'pillion')
              ORDER BY is_noted DESC NULLS LAST LIMIT 1",

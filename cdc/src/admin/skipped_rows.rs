@@ -11,7 +11,7 @@ use crate::preflight::{slot_made_at, slot_state};
 const PUBLISHED: &str = "SELECT nspname::text, relname::text
     FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
         JOIN pg_class c ON c.oid = prrelid JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE pubname = $1 AND pubname = regexp_replace($2, '^pillion_', 'pillion_outbox_')
+    WHERE pubname = $1 AND NOT puballtables AND pubname = regexp_replace($2, '^pillion_', 'pillion_outbox_')
         AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid) LIMIT 10000";
 
 /// Describes such rows, with the fix.

@@ -44,7 +44,7 @@ const LINEAGE: &str = "with recursive up (oid) as (
         (select count(*) filter (where not a.xmin = created.xmin and age(a.xmin) between 0 and age($2::xid))
             >= least(count(*), 4) from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped),
         exists (select from pg_publication_rel r join pg_publication p on p.oid = r.prpubid
-            where r.prrelid = c.oid and p.pubname = $3)
+            where r.prrelid = c.oid and p.pubname = $3 and not p.puballtables)
     from up join pg_class c on c.oid = up.oid join pg_namespace n on n.oid = c.relnamespace
     join pg_attribute created on created.attrelid = c.oid and created.attnum = -1";
 

@@ -26,6 +26,8 @@ pub(crate) struct Publication {
     pub(crate) sends_generated: bool,
     /// Whether it covers tables that it does not list: all tables, or those of a schema.
     pub(crate) is_implicit: bool,
+    /// `FOR ALL TABLES`.
+    pub(crate) has_all_tables: bool,
     /// Whether it lists the outbox's tables and covers nothing else.
     pub(super) is_dedicated: bool,
 }
@@ -70,6 +72,10 @@ impl Rules {
     fn of(&self, member: &Member) -> Option<Published> {
         let is_implicit = |schema: &u32| self.all_tables || self.schemas.contains(schema);
         let path = &member.partition_path;
+        // From PostgreSQL 19, a publication for all tables lists its exceptions.
+        if self.all_tables && path.iter().any(|(oid, _)| self.listed.contains_key(oid)) {
+            return None;
+        }
         let topmost = path.iter().rfind(|(oid, schema)| is_implicit(schema) || self.listed.contains_key(oid))?;
         let (sent_as, schema) = if self.via_root { topmost } else { path.first()? };
         // FOR ALL TABLES and FOR TABLES IN SCHEMA override a row filter.
@@ -121,6 +127,7 @@ pub(super) async fn load(
         is_via_root: rules.via_root,
         sends_generated: rules.sends_generated,
         is_implicit,
+        has_all_tables: rules.all_tables,
         is_dedicated: lists_only_own && !is_implicit,
     }))
 }

@@ -56,13 +56,14 @@ pub(super) async fn has_none(
     slot: &str,
 ) -> Result<bool, ReplicationError> {
     let mut reached = server.slot.confirmed;
-    let note = format!("{}{reached}", preflight::creation_note(slot));
+    let is_note =
+        |content: &[u8]| preflight::made_at(&String::from_utf8_lossy(content), slot) == Some(server.slot.confirmed);
     let end = server.flush_lsn.min(Lsn::new(reached.as_u64().saturating_add(NOTE_DISTANCE_MAX)));
     while reached < end {
         let Ok(event) = tokio::time::timeout(NOTE_TIMEOUT, session.next()).await else { break };
         match event? {
             ReplicationEvent::Message(Message::Emitted { prefix, content, .. })
-                if prefix == "pillion" && content == note =>
+                if prefix == "pillion" && is_note(&content) =>
             {
                 return Ok(true);
             }

@@ -19,7 +19,8 @@ const SLOTS: &str = "SELECT slot_name::text, active, pubname::text, puballtables
                     WHERE entry.refclassid = 'pg_publication'::regclass AND entry.refobjid = p.oid)) LIMIT 20000),
         EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
         (NOT active AND slot_name = regexp_replace(pubname, '^pillion_(outbox|tables(?=_))', 'pillion')
-            AND obj_description(p.oid, 'pg_publication') = 'pillion: slot ' || slot_name || ' made at ' || confirmed_flush_lsn) IS TRUE
+            AND confirmed_flush_lsn = substring(obj_description(p.oid, 'pg_publication'),
+                '^pillion: slot ' || slot_name || ' made at ([0-9A-F]{1,8}/[0-9A-F]{1,8})$')::pg_lsn) IS TRUE
     FROM pg_replication_slots, LATERAL (SELECT * FROM pg_publication, array_position(ARRAY[
             starts_with(obj_description(oid, 'pg_publication'), 'pillion: slot ' || slot_name || ' made at '),
             slot_name = regexp_replace(pubname, '^pillion_(outbox|tables(?=_))', 'pillion'), pubname = $1], true) rank

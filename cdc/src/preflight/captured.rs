@@ -73,7 +73,8 @@ impl Problem {
 pub(crate) async fn is_first_start(client: &Client, config: &ConnectorConfig) -> Result<bool, ControlError> {
     let query = "select from pg_replication_slots s where slot_name = $1 and (active or not exists (
         select from pg_publication p where pubname = $2
-            and obj_description(p.oid, 'pg_publication') = $3::text || s.confirmed_flush_lsn))";
+            and starts_with(obj_description(p.oid, 'pg_publication'), $3::text)
+            and substring(obj_description(p.oid, 'pg_publication'), ' ([0-9A-F]{1,8}/[0-9A-F]{1,8})$')::pg_lsn = s.confirmed_flush_lsn))";
     Ok(client.query_opt(query, &[&config.slot, &config.publication, &creation_note(&config.slot)]).await?.is_none())
 }
 

@@ -12,7 +12,7 @@ use crate::router::LayoutError;
 pub enum CheckFailure {
     /// The server does not write what logical decoding needs.
     #[error(
-        "wal_level is {found}, but logical replication requires logical. Run `ALTER SYSTEM SET wal_level = logical` and restart PostgreSQL (on RDS and Aurora, set rds.logical_replication = 1; on Cloud SQL, set cloudsql.logical_decoding = on)"
+        "wal_level is {found}, but logical replication requires logical. Run `ALTER SYSTEM SET wal_level = logical` and restart PostgreSQL (on RDS and Aurora, set rds.logical_replication = 1; on Cloud SQL, set cloudsql.logical_decoding = on). If your provider does not allow that, set source.mode = \"polling\""
     )]
     WalLevel {
         /// Its value.
@@ -20,7 +20,7 @@ pub enum CheckFailure {
     },
     /// The role may not replicate.
     #[error(
-        "role {role} lacks the replication privilege. Run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure as a member of azure_pg_admin; on RDS and Aurora, run `GRANT rds_replication TO {quoted}`)",
+        "role {role} lacks the replication privilege. Run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure as a member of azure_pg_admin; on RDS and Aurora, run `GRANT rds_replication TO {quoted}`). If your provider does not allow that, set source.mode = \"polling\"",
         quoted = identifier(role)
     )]
     Role {
@@ -221,6 +221,17 @@ pub enum CheckFailure {
         /// What it may be.
         expected: &'static str,
     },
+    /// A publication for all tables has this one in its EXCEPT list, which PostgreSQL 19 has added.
+    #[error(
+        "publication {publication} excepts table {table}. Run `ALTER PUBLICATION {quoted} SET ALL TABLES`, with an EXCEPT list that omits this table. Rows committed before that are not in the stream: before they are pruned, publish them with `pillion outbox audit --repair` once the connector is running",
+        quoted = identifier(publication)
+    )]
+    Excepted {
+        /// The table.
+        table: TableName,
+        /// The publication.
+        publication: String,
+    },
 }
 
 impl CheckFailure {
@@ -237,6 +248,7 @@ impl CheckFailure {
             CheckFailure::NoPublication { .. } | CheckFailure::NoInserts { .. } => Check::Publication,
             CheckFailure::NoTable { .. }
             | CheckFailure::NotPublished { .. }
+            | CheckFailure::Excepted { .. }
             | CheckFailure::NotViaRoot { .. }
             | CheckFailure::NotLogged { .. }
             | CheckFailure::PublishedAsParent { .. }

@@ -22,7 +22,8 @@ pub use failure::{Check, CheckFailure};
 pub(crate) use publication::check as published;
 pub(crate) use server::check as server;
 pub(crate) use slot::{
-    SlotState, creation_note, foreign_holder, holder, slot_holder, slot_made_at, slot_state, until_slot_is_free,
+    SlotState, creation_note, foreign_holder, holder, made_at, slot_holder, slot_made_at, slot_state,
+    until_slot_is_free,
 };
 
 /// Connects and checks everything; the list is empty when the connector can start.

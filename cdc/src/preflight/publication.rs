@@ -27,6 +27,9 @@ fn failure(catalog: &Catalog, outbox: &OutboxTable, member: &Member, publication
     let (table, publication) = (member.name.clone(), publication.to_owned());
     match &member.published {
         _ if !member.is_logged => Some(CheckFailure::NotLogged { table, outbox: outbox.name().clone() }),
+        None if catalog.publication.as_ref().is_some_and(|it| it.has_all_tables) => {
+            Some(CheckFailure::Excepted { table, publication })
+        }
         None => Some(CheckFailure::NotPublished { table, publication }),
         Some(published) if published.sent_as == member.oid => None,
         Some(published) if catalog.members().any(|member| member.oid == published.sent_as) => None,

@@ -16,10 +16,12 @@ pub(crate) async fn check(control: &Control) -> Result<Vec<CheckFailure>, Contro
         exists (select from pg_roles r where r.rolname = current_user and (r.rolsuper or r.rolreplication))
         or exists (select from pg_roles r where r.rolname in ('rds_replication', 'rds_superuser')
                    and pg_has_role(current_user, r.oid, 'member')),
-        pg_is_in_recovery(), current_setting('server_version_num')::int / 10000";
+        pg_is_in_recovery(), current_setting('server_version_num')::int / 10000,
+        current_setting('effective_wal_level', true)";
     let row = client.query_one(query, &[]).await?;
     let found: String = row.try_get(0)?;
-    if found != "logical" {
+    let effective: Option<String> = row.try_get(5)?;
+    if !can_decode(&found, effective.as_deref(), row.try_get(3)?) {
         failures.push(CheckFailure::WalLevel { found });
     }
     // Other services have such roles under other names, so the server has the final say.
@@ -33,14 +35,26 @@ pub(crate) async fn check(control: &Control) -> Result<Vec<CheckFailure>, Contro
     Ok(failures)
 }
 
+/// From PostgreSQL 19, which has `effective_wal_level`, a primary's first logical slot turns decoding on, and the loss of its
+/// last one turns it off again. A standby decodes only while its primary does.
+fn can_decode(level: &str, effective_level: Option<&str>, is_standby: bool) -> bool {
+    match effective_level {
+        Some(effective_level) if is_standby => effective_level == "logical",
+        Some(_) => level != "minimal",
+        None => level == "logical",
+    }
+}
+
 /// Checks that there is room for the slot, if it is still to be made, and for a session.
 pub(crate) async fn capacity(
     client: &Client,
     config: &ConnectorConfig,
     failures: &mut Vec<CheckFailure>,
 ) -> Result<(), ControlError> {
+    // The slots of REPACK have a limit of their own.
     let query = "select current_setting('max_replication_slots')::int8, current_setting('max_wal_senders')::int8,
-        (select count(*) from pg_replication_slots), (select count(*) from pg_stat_replication),
+        (select count(*) from pg_replication_slots where plugin is distinct from 'pgrepack'),
+        (select count(*) from pg_stat_replication),
         exists (select from pg_replication_slots where slot_name = $1),
         exists (select from pg_replication_slots where slot_name = $1 and active),
         current_setting('server_version_num')::int >= 170000";
@@ -58,4 +72,23 @@ pub(crate) async fn capacity(
         failures.push(CheckFailure::NoFreeSender { limit: senders });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::can_decode;
+
+    #[test]
+    fn only_a_primary_of_version_19_turns_decoding_on_by_itself() {
+        // Each row has the results for a primary and for a standby.
+        for (level, effective_level, expected) in [
+            ("replica", None, [false, false]),
+            ("logical", None, [true, true]),
+            ("minimal", Some("minimal"), [false, false]),
+            ("replica", Some("replica"), [true, false]),
+            ("replica", Some("logical"), [true, true]),
+        ] {
+            assert_eq!([false, true].map(|is_standby| can_decode(level, effective_level, is_standby)), expected);
+        }
+    }
 }

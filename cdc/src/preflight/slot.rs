@@ -60,7 +60,7 @@ impl SlotState {
         match self.invalidation_reason.as_deref() {
             Some("idle_timeout") => "it was inactive for longer than idle_replication_slot_timeout",
             Some("rows_removed" | "wal_level_insufficient") => {
-                "the standby replayed a conflicting vacuum or a lower wal_level from its primary"
+                "the standby replayed a conflicting vacuum or a lower wal_level from its primary, which may have lost its last logical slot"
             }
             None if self.is_conflicting => {
                 "the standby replayed a conflicting vacuum or a lower wal_level from its primary"
@@ -163,8 +163,8 @@ pub(crate) fn creation_note(slot: &str) -> String {
     format!("pillion: slot {slot} made at ")
 }
 
-/// Reads `pillion: slot <name> made at <lsn>`.
-fn made_at(comment: &str, slot: &str) -> Option<Lsn> {
+/// Reads `pillion: slot <name> made at <lsn>`. PostgreSQL 19 pads a position with zeros, so texts cannot be compared.
+pub(crate) fn made_at(comment: &str, slot: &str) -> Option<Lsn> {
     comment.strip_prefix(&creation_note(slot))?.trim_end().parse().ok()
 }
 

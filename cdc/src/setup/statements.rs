@@ -149,8 +149,7 @@ END",
     ))
 }
 
-const ROLE_FIX: &str =
-    "As a superuser, run ALTER ROLE ... REPLICATION. On RDS and Aurora, run GRANT rds_replication TO ...";
+const ROLE_FIX: &str = "As a superuser, run ALTER ROLE ... REPLICATION. On RDS and Aurora, run GRANT rds_replication TO ... If your provider allows neither, set source.mode = \"polling\"";
 
 /// Before PostgreSQL 16 only a superuser may give the REPLICATION attribute, and RDS has a role in its place.
 pub(super) fn create_role(role: &str, comment: &str) -> String {

@@ -27,10 +27,11 @@ case $(uname -sm) in
   *) echo "no builds of PostgreSQL are known for $(uname -sm)" >&2; exit 2 ;;
 esac
 
-# `make test` uses these two versions, so a new minor release must not change its result. Other versions get the newest.
+# `make test` uses these versions, so a new minor release must not change its result. Other versions get the newest.
 case $version in
   15) versions=15.20.0 ;;
   18) versions=18.7.0 ;;
+  19) versions=19.0.0 ;;
   *) versions="[$version,$((version + 1)))" ;;
 esac
 

@@ -73,7 +73,7 @@ async fn unselected(
     tables: &TableSet,
 ) -> Result<Option<String>, ControlError> {
     let query = "select r.prrelid::regclass::text from pg_publication_rel r join pg_publication p on p.oid = r.prpubid
-        where p.pubname = $1 and r.prrelid not in (select unnest($2::oid[])) order by 1";
+        where p.pubname = $1 and not p.puballtables and r.prrelid not in (select unnest($2::oid[])) order by 1";
     let own = array(tables.catalog.members().map(|member| member.oid));
     let rows = client.query(query, &[&config.publication, &own]).await?;
     let names: Vec<String> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;

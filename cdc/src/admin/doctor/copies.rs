@@ -17,7 +17,8 @@ impl Found {
             let (verdict, message) = describe(copy, has_slot);
             self.of(Check::Capacity, verdict, message);
         }
-        let is_full = "select count(*) >= current_setting('max_replication_slots')::int8 from pg_replication_slots";
+        let is_full = "select count(*) >= current_setting('max_replication_slots')::int8
+            from pg_replication_slots where plugin is distinct from 'pgrepack'";
         if control.client().query_one(is_full, &[]).await?.try_get(0)? {
             let message = "no replication slot is free, but each backup copies the slot before it drops the previous copy. Raise max_replication_slots and restart PostgreSQL";
             self.of(Check::Capacity, Verdict::Warning, message.to_owned());

@@ -84,7 +84,7 @@ impl Check {
     fn praise(self, source: &Source) -> String {
         let tables = || source.tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         match self {
-            Check::Server => "wal_level is logical".to_owned(),
+            Check::Server => "wal_level is logical, or a slot can raise it".to_owned(),
             Check::Role => "the role can replicate".to_owned(),
             Check::Capacity => "a replication slot and a WAL sender are available".to_owned(),
             Check::Publication => format!("{} publishes inserts", source.publication),

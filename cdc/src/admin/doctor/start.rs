@@ -141,7 +141,8 @@ async fn has_creation_note(
     config: &ConnectorConfig,
     slot: SlotPosition,
 ) -> Result<bool, ControlError> {
-    let note = literal(&format!("{}{}", creation_note(&config.slot), slot.confirmed));
+    // The server has written the position in its own format, which PostgreSQL 19 pads with zeros.
+    let note = format!("{} || '{}'::pg_lsn", literal(&creation_note(&config.slot)), slot.confirmed);
     // The statements are one implicit transaction.
     let query = format!(
         "{SLOT_PEEK} SELECT FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX},

@@ -13,7 +13,7 @@ use super::{IS_OLD, PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transactio
 use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
-use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE};
+use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE, rewrites_query};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
@@ -33,13 +33,6 @@ use crate::status::State;
 const OTHER_SLOTS: &str = "select slot_name::text, catalog_xmin::text::int8, active from pg_replication_slots
     where database = current_database() and plugin = 'pgoutput' and slot_name <> $1 and catalog_xmin is not null
       and wal_status is distinct from 'lost' and slot_name !~ '_backup_[0-9a-f]{8}_[0-9]+$' order by 1";
-
-/// The transactions that may have rewritten these tables. A rewrite creates a new TOAST table; without one, any change
-/// to a column counts.
-const REWRITES: &str = "select distinct c.oid, changed.xmin::text::int8 from pg_class c
-    join pg_attribute created on created.attrelid = c.oid and created.attnum = -1
-    join pg_attribute changed on changed.attrelid = coalesce(nullif(c.reltoastrelid, 0), c.oid)
-    where c.oid = any($1::oid[]) and not changed.xmin = created.xmin";
 
 /// The transactions that attached these partitions, or their parents, after they were created.
 const ATTACHMENTS: &str = "select created.attrelid, i.xmin::text::int8
@@ -139,7 +132,8 @@ impl<'a> Holds<'a> {
             return Ok(());
         }
         // A rewrite gives its transaction id to every row, which hides whether they precede the mark.
-        let rewrites = self.changes(REWRITES, mark).await?;
+        let query = format!("select distinct oid, xmin::text::int8 from ({}) rewrites", rewrites_query("$1"));
+        let rewrites = self.changes(&query, mark).await?;
         if !rewrites.is_empty() {
             let ids = literal(&array(rewrites.iter().map(|(_, id)| *id as u32)));
             let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");

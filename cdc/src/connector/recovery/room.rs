@@ -84,6 +84,6 @@ async fn is_source_active(control: &Control, config: &ConnectorConfig, copy: &st
 
 async fn has_room(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
     let query = "select current_setting('max_replication_slots')::int - count(*) >= 2
-        from pg_replication_slots where slot_name <> $1";
+        from pg_replication_slots where slot_name <> $1 and plugin is distinct from 'pgrepack'";
     Ok(control.client().query_one(query, &[&config.slot]).await?.try_get(0)?)
 }

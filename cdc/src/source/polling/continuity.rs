@@ -7,6 +7,7 @@ use super::look::{Found, Look, too_many};
 use super::poller::{Poller, Published, Stopped, refused};
 use super::window::{AHEAD_MAX, Digest, Origin, Seen, Window, WindowError};
 use super::{LOG_TARGET, Resumed};
+use crate::catalog::rewrites_query;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Lsn, ask};
 use crate::source::stored::TransactionIds;
@@ -18,7 +19,9 @@ const FIX: &str = "so it is unknown which rows are published. Run `pillion recov
 #[derive(Debug, thiserror::Error)]
 enum Doubt {
     /// With the transactions that did it.
-    #[error("the outbox table was rewritten (ALTER TABLE, pg_repack), which gave its rows a new transaction id")]
+    #[error(
+        "the outbox table was rewritten (ALTER TABLE, REPACK CONCURRENTLY, pg_repack), which gave its rows a new transaction id"
+    )]
     Rewritten(Vec<u64>),
     #[error("the outbox table or its polling.transaction.column was dropped, replaced or restored from a dump")]
     Replaced,
@@ -268,18 +271,12 @@ impl Poller {
     }
 
     /// The transactions not in `seen` that rewrote a table and whose id its rows now have.
-    ///
-    /// A rewrite that changes `xmin` creates a new TOAST table, whose catalog rows keep the rewriter's id. VACUUM FULL,
-    /// CLUSTER and TRUNCATE keep the TOAST table. Without one, any change to the table's definition is suspected.
     async fn rewrites(&self, seen: &Seen, ids: &TransactionIds, look: &Look) -> Result<Vec<u64>, Stopped> {
         let members = look.tables.iter().flat_map(|table| table.catalog.leaves()).map(|leaf| leaf.oid);
         let query = format!(
-            "SELECT DISTINCT {} FROM (
-                 SELECT changed.xmin FROM pg_class c JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
-                 JOIN pg_attribute changed ON changed.attrelid = coalesce(nullif(c.reltoastrelid, 0), c.oid)
-                 WHERE c.oid = ANY ('{}'::oid[]) AND NOT changed.xmin = created.xmin) changes",
+            "SELECT DISTINCT {} FROM ({}) changes",
             TransactionIds::Xmin { next: look.next }.value(),
-            array(members)
+            rewrites_query(&format!("'{}'", array(members)))
         );
         let rows = ask(self.control.client(), &query).await?;
         let mut rewrites = Vec::new();
