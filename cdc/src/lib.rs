@@ -87,7 +87,7 @@ pub mod internal {
     pub use crate::postgres::log_url_warnings;
     pub use crate::postgres::quoting::shell_word;
     pub use crate::progress::gap::{Gap, GapCause};
-    pub use crate::schedule::{Timer, inspect_schedule, timers};
+    pub use crate::schedule::{Timer, inspect_schedule, is_awaited_by_timers, timers};
     pub use crate::setup::notes::{has_notes, notes_statements};
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::sending::missing_sending_functions;
@@ -99,7 +99,7 @@ pub mod internal {
     pub use crate::status::untraced::lacks_trace_context;
     pub use crate::status::{Flow, Obstacle, accepted_gap, dismiss_gap, flow, keyless_table};
     pub use crate::status::{
-        ScheduleStatus, clear_pause, prune_error, schedule_status, schedule_tables, set_prune_error,
+        ScheduleStatus, await_connector, clear_pause, prune_error, schedule_status, schedule_tables, set_prune_error,
     };
     pub use crate::terms::Terms;
     pub use crate::trace_default::trace_default_statement;

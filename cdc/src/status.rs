@@ -27,7 +27,8 @@ pub(crate) mod untraced;
 pub use flow::{Flow, Obstacle, flow};
 pub use gap::{accepted_gap, dismiss_gap};
 pub(crate) use lineage::Lineage;
-pub use schedule::{ScheduleStatus, schedule_status, schedule_tables};
+pub(crate) use schedule::Peer;
+pub use schedule::{ScheduleStatus, await_connector, schedule_status, schedule_tables};
 pub use stream::published_lsn;
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use table_restore::PublishedRow;
@@ -321,6 +322,7 @@ impl Status {
         self.source().clear();
         self.set_retained(0);
         self.set_schedule(Vec::new());
+        self.set_caught_up(false);
     }
 
     /// The state of the current attempt, which [`snapshot`](Self::snapshot) hides while the connector is paused.
@@ -333,6 +335,8 @@ impl Status {
         condition.0 = state;
         if state == State::Streaming {
             condition.1 = None;
+        } else {
+            self.set_caught_up(false);
         }
     }
 

@@ -23,6 +23,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use pillion_broker::internal::backup::{reserve_memory, source};
 use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
 use pillion_cdc::internal::subscription::SubscriptionStatus;
+use pillion_cdc::internal::{await_connector, is_awaited_by_timers};
 use pillion_cdc::{ConnectorError, StartError};
 use pillion_console::internal::{StartCondition, set_start_conditions, show_backups};
 use pillion_console::{Console, Watched};
@@ -37,7 +38,7 @@ use crate::arbiter::PostgresArbiter;
 use crate::backups::empty::Guard;
 use crate::backups::{BackupState, Backups, Slots};
 use crate::config::redaction::escaped;
-use crate::config::{self, Configuration, Subscription};
+use crate::config::{self, Configuration, Connector, Subscription};
 use crate::pruning::Pruning;
 use crate::reloading::{Reloading, Reread};
 use crate::{backups, failures, initial_topics, own_broker, source_checks};
@@ -332,12 +333,22 @@ fn all_work(
     for Subscription { config, .. } in subscriptions.iter_mut().filter(|it| !it.config.is_disposable) {
         connectors.iter().for_each(|connector| config.senders.add(connector.name(), &connector.config));
     }
+    introduce_peers(&connectors);
     let mut all = vec![Work::SlotCopies(slots)];
     all.extend(connectors.iter().cloned().map(Box::new).map(Work::Connector));
     all.extend(subscriptions.into_iter().map(|it| Work::Subscription(it.config.into(), SubscriptionStatus::default())));
     let pruning = connectors.iter().filter_map(|connector| Pruning::new(connector, &connectors, state.clone()));
     all.extend(pruning.map(Arc::new).map(Work::Pruning));
     all
+}
+
+/// Lets each connector's timers wait for the backlogs of the other outboxes, which may have replies.
+fn introduce_peers(connectors: &[Connector]) {
+    for other in connectors.iter().filter(|other| is_awaited_by_timers(&other.config)) {
+        for own in connectors.iter().filter(|own| own.section != other.section) {
+            await_connector(&own.config.status, other.name(), &other.config.status);
+        }
+    }
 }
 
 /// Whether the console requires a login.

@@ -7,6 +7,7 @@
 //! cancelled in a transaction.
 
 mod listing;
+mod peers;
 mod plan;
 mod quiet;
 mod release;
@@ -20,6 +21,7 @@ use tokio_postgres::error::SqlState;
 use crate::setup::scheduled::ScheduleError;
 
 pub use listing::{Timer, timers};
+pub use peers::is_awaited_by_timers;
 pub use report::inspect_schedule;
 pub(crate) use report::{Diagnosis, diagnose};
 pub(crate) use scheduler::run;

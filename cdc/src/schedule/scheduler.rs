@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::peers::PeerWaits;
 use super::plan::{Destination, Plan};
 use super::quiet::Quiet;
 use super::release::{self, Released, Rows};
@@ -93,6 +94,7 @@ struct Scheduler {
     /// The time of the next retry of deferred rows, and the `seq` after which it continues.
     deferred_at: Instant,
     deferred_after: i64,
+    peers: PeerWaits,
 }
 
 impl Scheduler {
@@ -112,6 +114,7 @@ impl Scheduler {
             counted: None,
             deferred_at: now,
             deferred_after: 0,
+            peers: PeerWaits::default(),
         }
     }
 
@@ -151,6 +154,11 @@ impl Scheduler {
         let (quiet, position) = (self.quiet.take(), self.config.status.source().received());
         if let Some(reason) = self.config.status.not_publishing() {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
+            return Ok(());
+        }
+        self.status.awaited_connector = self.peers.awaited(&self.config.status).map(str::to_owned);
+        if self.status.awaited_connector.is_some() {
+            (self.status.error, self.release_at) = (None, started + STATE_INTERVAL);
             return Ok(());
         }
         if let Some(quiet) = quiet

@@ -1,11 +1,12 @@
 //! The state of a connector's scheduled events.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{State, Status};
+use super::{Lineage, Shared, State, Status};
 use crate::postgres::{Lsn, TableName};
 
 /// A table of scheduled events. While it cannot be read, the numbers are the last known ones.
@@ -25,6 +26,8 @@ pub struct ScheduleStatus {
     pub overdue: Duration,
     /// The reason why nothing is being released, with its fix.
     pub error: Option<String>,
+    /// Another connector whose earlier events are being published first.
+    pub awaited_connector: Option<String>,
 }
 
 impl ScheduleStatus {
@@ -34,8 +37,8 @@ impl ScheduleStatus {
     }
 
     pub(crate) fn new(table: TableName) -> ScheduleStatus {
-        let (released, waiting, failed, failures, overdue, error) = Default::default();
-        ScheduleStatus { table, released, waiting, failed, failures, overdue, error }
+        let (released, waiting, failed, failures, overdue, error, awaited_connector) = Default::default();
+        ScheduleStatus { table, released, waiting, failed, failures, overdue, error, awaited_connector }
     }
 
     /// Adds another table's events to this one's.
@@ -67,11 +70,43 @@ pub(super) struct Schedule {
     latest: Mutex<Vec<ScheduleStatus>>,
     released: AtomicU64,
     baseline: AtomicU64,
+    /// Whether the current session has published the changes that were waiting for it.
+    is_caught_up: AtomicBool,
+    /// The process's other outbox connectors. They refer to each other, so the references are weak.
+    peers: Mutex<Vec<(String, Weak<Shared>)>>,
+}
+
+/// Another connector of the process that has not caught up.
+#[derive(Debug, Clone)]
+pub(crate) struct Peer {
+    pub(crate) name: String,
+    pub(crate) rows_published: u64,
+}
+
+/// Makes the timers of the connector with `status` wait while the connector `name` catches up.
+pub fn await_connector(status: &Status, name: &str, other: &Status) {
+    status.shared.schedule.peers.lock().push((name.to_owned(), Arc::downgrade(&other.shared)));
 }
 
 impl Status {
     pub(crate) fn set_schedule(&self, latest: Vec<ScheduleStatus>) {
         *self.shared.schedule.latest.lock() = latest;
+    }
+
+    pub(crate) fn set_caught_up(&self, is_caught_up: bool) {
+        self.shared.schedule.is_caught_up.store(is_caught_up, Ordering::Release);
+    }
+
+    /// A standby is omitted, because another process publishes its events.
+    pub(crate) fn peers_catching_up(&self) -> Vec<Peer> {
+        let catching_up = |(name, shared): &(String, Weak<Shared>)| {
+            let other = Status { shared: shared.upgrade()? };
+            let is_caught_up = other.shared.schedule.is_caught_up.load(Ordering::Acquire);
+            let is_elsewhere = other.lineage().get() == Lineage::CheckedElsewhere;
+            let rows_published = other.shared.rows_published.load(Ordering::Relaxed);
+            (!is_caught_up && !is_elsewhere).then(|| Peer { name: name.clone(), rows_published })
+        };
+        self.shared.schedule.peers.lock().iter().filter_map(catching_up).collect()
     }
 
     pub(crate) fn add_released(&self, events: u64) {

@@ -39,6 +39,10 @@ pub(super) fn problems(subject: &Subject, status: &ScheduleStatus, stuck_time: O
             true => stalled.after(STALL_TIME, *released),
             false => stalled.warning_for(STALL_TIME, *released),
         });
+    } else if let Some(other) = status.awaited_connector.as_ref().filter(|_| !overdue.is_zero()) {
+        let held = codes::TIMERS_STALLED.of(subject, format!("{delay}, because connector {other} is catching up"));
+        let fix = "The events are released when that connector has caught up, or after five minutes.";
+        problems.push(held.with_fix(fix).critical_if(false).after(STALL_TIME, *released));
     } else if !overdue.is_zero() {
         problems.push(codes::TIMERS_STALLED.of(subject, delay).after(STALL_TIME, *released));
     }

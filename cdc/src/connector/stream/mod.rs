@@ -37,7 +37,7 @@ use crate::progress::{Overlap, Progress};
 use crate::publish::{PublishError, Publisher};
 use crate::router::Router;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
-use crate::status::{Lineage, PAUSE_TIMEOUT, PauseRequest};
+use crate::status::{Lineage, PAUSE_TIMEOUT, PauseRequest, flow};
 use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
@@ -164,9 +164,10 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
         let handle = self.via.config.status.stream();
-        let mut has_reported = false;
+        let (mut has_reported, mut is_caught_up) = (false, false);
         loop {
             has_reported = has_reported || self.report_lineage();
+            is_caught_up = is_caught_up || self.report_caught_up();
             let (ready_at, may_pause) = (self.writer.commit_at(), self.may_pause());
             let step = tokio::select! {
                 biased;
@@ -222,6 +223,20 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             config.status.lineage().set(Lineage::Unclear);
         }
         is_intact && !is_polled
+    }
+
+    /// Lets the other connectors' timers run once the backlog is published. Returns whether it is.
+    fn report_caught_up(&self) -> bool {
+        let status = &self.via.config.status;
+        let is_idle = !self.writer.has_in_flight() && !self.writer.has_uncommitted() && self.reader.transaction().is_none();
+        let is_caught_up = if self.via.config.source_options.mode == SourceMode::Polling {
+            is_idle && self.started.elapsed() >= FIRST_POLL_TIME && !flow(status).has_unreceived
+        } else {
+            let published = self.committed().end_lsn.max(if is_idle { self.decoded_lsn } else { Lsn::ZERO });
+            published >= self.opened_lsn.max(self.reader.server_lsn())
+        };
+        status.set_caught_up(is_caught_up);
+        is_caught_up
     }
 
     fn may_pause(&self) -> bool {
