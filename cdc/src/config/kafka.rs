@@ -50,6 +50,8 @@ pub struct KafkaOptions {
     pub(crate) declared_topics: std::collections::BTreeMap<String, Option<i32>>,
     /// `on.gap=recover`.
     pub(crate) recovers: bool,
+    /// `undone.events=skip`.
+    pub(crate) skips_undone: bool,
     /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
     pub(crate) configured: Vec<(String, Vec<crate::postgres::TableName>)>,
     /// See [`set_connector_name`].
@@ -99,6 +101,8 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "the start of a row's retention time: the time in the row, or its publication if that is later"),
     Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "stop", field!(recovers),
         "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table"),
+    Row::new("undone.events", choice(&[("deliver", false), ("skip", true)]), "deliver", field!(skips_undone),
+        "what subscriptions do with published events whose transactions the database has lost in a failover or a restore"),
 ]);
 
 /// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit
@@ -153,6 +157,7 @@ impl Default for KafkaOptions {
             keeps_original_partitions: false,
             declared_topics: Default::default(),
             recovers: false,
+            skips_undone: false,
             configured: Vec::new(),
             connector_name: None,
             has_named_slot: false,

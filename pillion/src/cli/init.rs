@@ -12,7 +12,7 @@ use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference,
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
-defaults = "0.4"            # use the defaults of this release, also after an upgrade
+defaults = "0.5"            # use the defaults of this release, also after an upgrade
 on.error = "dead-letter"    # set aside a row that cannot be published, and continue
 on.failure = "pause"        # retry a failed connector, while everything else keeps running
 on.gap = "recover"          # after a failover, publish the missed rows from the outbox

@@ -1,4 +1,4 @@
-//! `defaults = "0.4"`: one line chooses the newer defaults, so that a file without it keeps its meaning.
+//! `defaults = "0.5"`: one line chooses the newer defaults, so that a file without it keeps its meaning.
 //!
 //! Each of them is an ordinary setting, which the line supplies unless a file, a variable or a flag has set it.
 
@@ -6,14 +6,18 @@ use super::layers::{Origin, Said, Setting};
 
 pub(crate) const KEY: &str = "defaults";
 /// The value that `pillion init` writes.
-pub(crate) const NEWEST: &str = "0.4";
+const NEWEST: &str = "0.5";
 /// The defaults of all releases up to this one.
 pub(crate) const ORIGINAL: &str = "0.3";
+/// All values, the oldest first. Each includes the defaults of the earlier ones.
+const VALUES: [&str; 3] = [ORIGINAL, "0.4", NEWEST];
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
-/// A default that differs in [`NEWEST`].
+/// A default that differs from [`ORIGINAL`].
 pub(crate) struct NewerDefault {
+    /// The first value of the line that has it.
+    pub(crate) since: &'static str,
     pub(crate) key: &'static str,
     value: Value,
     /// The effect, for the manual.
@@ -31,59 +35,76 @@ enum Value {
 
 pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
     NewerDefault {
+        since: "0.4",
         key: "transaction.visibility",
         value: Value::Fixed("committed"),
         effect: "Every Kafka client gets each event once, whatever its isolation level, and its lag reaches 0.",
     },
     NewerDefault {
+        since: "0.4",
         key: "on.partitions.changed",
         value: Value::Fixed("allow"),
         effect: "A connector continues when a topic gains partitions, and reports it if that may have reordered events.",
     },
     NewerDefault {
+        since: "0.4",
         key: "topic.key.partitions",
         value: Value::Fixed("original"),
         effect: "A captured table's rows stay in their partitions, so that no outdated version is left in another.",
     },
     NewerDefault {
+        since: "0.4",
         key: "group.added.partitions.reset",
         value: Value::Fixed("earliest"),
         effect: "A consumer group does not skip the first events of a partition that is added to its topic.",
     },
     NewerDefault {
+        since: "0.4",
         key: "backup.slot.copies",
         value: Value::Fixed("if-needed"),
         effect: "With `on.gap=recover`, backups of an outbox that keeps its rows need no further replication slots.",
     },
     NewerDefault {
+        since: "0.4",
         key: "log.retention.basis",
         value: Value::Fixed("append"),
         effect: "A record stays in its topic for the whole retention time, even if its timestamp is old.",
     },
     NewerDefault {
+        since: "0.4",
         key: "outbox.retention.basis",
         value: Value::Fixed("publication"),
         effect: "A row stays in the outbox for the whole retention time, however long it waited to be published.",
     },
     NewerDefault {
+        since: "0.4",
         key: "offsets.retention.minutes",
         value: Value::Fixed("43200"),
         effect: "A consumer group keeps its offsets for 30 days, so it does not skip the backlog after a stop of some weeks.",
     },
     NewerDefault {
+        since: "0.4",
         key: "deduplicate.retention.ms",
         value: Value::BeyondOutboxRetention,
         effect: "A subscription recognizes the events of a topic that is rebuilt from the outbox.",
     },
     NewerDefault {
+        since: "0.4",
         key: "ui.stuck.time.ms",
         value: Value::Fixed("900000"),
         effect: "An event that has waited for 15 minutes is a critical problem, so `/problemz` fails.",
     },
     NewerDefault {
+        since: "0.4",
         key: "ui.allow.event.actions",
         value: Value::TrueUnlessSet("ui.allow.writes"),
         effect: "Retry, Discard and Replay work in a web console that is on a loopback address or has a login.",
+    },
+    NewerDefault {
+        since: "0.5",
+        key: "undone.events",
+        value: Value::Fixed("skip"),
+        effect: "Subscriptions do not deliver the events of transactions that a failover or a restore has undone.",
     },
 ];
 
@@ -103,18 +124,22 @@ impl NewerDefault {
 /// The problem with a value that this release does not know.
 pub(super) fn problem(said: &Said) -> Option<String> {
     let Setting { value, origin } = said.plain.get(KEY)?;
-    let is_known = [ORIGINAL, NEWEST].contains(&value.trim());
-    (!is_known)
-        .then(|| format!("{KEY} ({origin}): expected {ORIGINAL} or {NEWEST}; a later value needs a later pillion"))
+    let expected = VALUES.join(", ");
+    (!VALUES.contains(&value.trim()))
+        .then(|| format!("{KEY} ({origin}): expected one of {expected}; a later value needs a later pillion"))
 }
 
-/// Adds the newer defaults if they are chosen.
+/// The values whose defaults this value of the line adds to the original ones.
+pub(super) fn included(value: &str) -> &'static [&'static str] {
+    VALUES.iter().position(|known| *known == value.trim()).map_or(&[], |index| &VALUES[1..=index])
+}
+
+/// Adds the newer defaults that are chosen.
 pub(super) fn apply(said: &mut Said) {
-    if said.plain.get(KEY).is_none_or(|setting| setting.value.trim() != NEWEST) {
-        return;
-    }
-    let setting = |value: String| Setting { value, origin: Origin::NewerDefaults };
-    for NewerDefault { key, value, .. } in NEWER_DEFAULTS {
+    let included = said.plain.get(KEY).map(|setting| included(&setting.value)).unwrap_or_default();
+    let Some(chosen) = included.last() else { return };
+    let setting = |value: String| Setting { value, origin: Origin::NewerDefaults(chosen) };
+    for NewerDefault { key, value, .. } in NEWER_DEFAULTS.iter().filter(|newer| included.contains(&newer.since)) {
         match value {
             Value::Fixed(value) => {
                 said.plain.entry(key).or_insert_with(|| setting((*value).to_owned()));
@@ -172,12 +197,15 @@ mod tests {
             ("defaults = '0.4'\nlog.retention.basis = 'timestamp'", basis, "timestamp from the file"),
             ("defaults = '0.4'", "ui.allow.event.actions", "true from defaults=0.4"),
             ("defaults = '0.4'\nui.allow.writes = false", "ui.allow.event.actions", "false from default"),
+            ("defaults = '0.5'", basis, "append from defaults=0.5"),
+            ("defaults = '0.5'", "undone.events", "skip from defaults=0.5"),
+            ("defaults = '0.4'", "undone.events", "deliver from default"),
             ("", ids, "604800000 from default"),
             ("defaults = '0.4'", ids, "1814400000 from defaults=0.4"),
             ("defaults = '0.4'\noutbox.retention.ms = '30d'", ids, "7776000000 from defaults=0.4"),
         ] {
             assert_eq!(shown(lines, key), expected, "{lines}");
         }
-        assert!(shown("defaults = '0.5'", basis).contains("expected 0.3 or 0.4"));
+        assert!(shown("defaults = '0.6'", basis).contains("expected one of 0.3, 0.4, 0.5"));
     }
 }

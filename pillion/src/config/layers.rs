@@ -28,7 +28,7 @@ pub(crate) enum Origin {
     /// Nobody said anything.
     Default,
     /// The setting `defaults`.
-    NewerDefaults,
+    NewerDefaults(&'static str),
     /// This file.
     File(PathBuf),
     /// A key of a Debezium file, which may have another name than pillion's.
@@ -48,7 +48,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
-            Self::NewerDefaults => write!(f, "{}={}", defaults::KEY, defaults::NEWEST),
+            Self::NewerDefaults(value) => write!(f, "{}={value}", defaults::KEY),
             Self::File(path) => write!(f, "{}", path.display()),
             Self::Debezium { key, .. } if key.is_empty() => f.write_str("Debezium's default"),
             Self::Debezium { path, key } => write!(f, "{}: {}", path.display(), redaction::without_salt(key)),
@@ -212,9 +212,9 @@ impl Layers {
         self.said.plain.get(key).map(|setting| setting.value.as_str())
     }
 
-    /// Whether the settings choose the defaults of a new project.
+    /// Whether the settings choose the defaults of a project.
     pub(crate) fn has_newer_defaults(&self) -> bool {
-        self.value(defaults::KEY).is_some_and(|value| value.trim() == defaults::NEWEST)
+        self.value(defaults::KEY).is_some_and(|value| !defaults::included(value).is_empty())
     }
 
     /// Adds one `--set key=value`; the key must be for one of `parts`.

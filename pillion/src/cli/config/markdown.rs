@@ -21,11 +21,12 @@ pub(super) fn document() -> String {
 }
 
 fn newer_defaults() -> String {
-    let mut table = "| Key | Without the line | With the line | Effect |\n|-|-|-|-|\n".to_owned();
+    let mut table = "| Key | Without the line | With the line | Since | Effect |\n|-|-|-|-|-|\n".to_owned();
     for newer in config::defaults::NEWER_DEFAULTS {
         let setting = settings().find(|(_, setting)| setting.name == newer.key);
         let original = setting.and_then(|(_, setting)| setting.default_value()).unwrap_or_default();
-        table += &format!("| `{}` | `{original}` | {} | {} |\n", newer.key, newer.documented_value(), newer.effect);
+        let (key, value, since) = (newer.key, newer.documented_value(), newer.since);
+        table += &format!("| `{key}` | `{original}` | {value} | {since} | {} |\n", newer.effect);
     }
     table
 }

@@ -56,7 +56,7 @@ pub(super) static DATABASE_TLS: Table<()> = Table::new(|| vec![
 
 #[rustfmt::skip]
 pub(super) static PROCESS: Table<()> = Table::new(|| vec![
-    Row::checked(defaults::KEY, text("0.3 or 0.4"), defaults::ORIGINAL,
+    Row::checked(defaults::KEY, text("0.3, 0.4 or 0.5"), defaults::ORIGINAL,
         "the release whose defaults apply; `pillion init` chooses the newest"),
     Row::checked(LOG_LEVEL, text("error, warn, info, debug or trace, optionally followed by comma-separated MODULE=LEVEL"),
         "info",
