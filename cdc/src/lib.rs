@@ -45,6 +45,7 @@ mod status;
 mod subscription;
 mod terms;
 mod trace_default;
+mod undone;
 
 pub use admin::snapshot::{SnapshotRequest, SnapshotRequestError, SnapshotRequested, request_snapshot};
 pub use capture::CaptureOptions;
@@ -103,6 +104,7 @@ pub mod internal {
     };
     pub use crate::terms::Terms;
     pub use crate::trace_default::trace_default_statement;
+    pub use crate::undone::{UndoneError, record_restore};
 
     /// The topics and records that a connector has written.
     pub mod authorship {
@@ -155,7 +157,7 @@ pub mod internal {
 
     /// Filling a gap from the outbox table.
     pub mod recovery {
-        pub use crate::connector::recovery::{Doubt, Plan, RecoveryError, plan, recover};
+        pub use crate::connector::recovery::{Doubt, Plan, RecoveryError, keep_undone, plan, recover};
     }
 
     /// The checks that decide whether a service may start.

@@ -3,7 +3,7 @@
 //! The connector finds that out, and the process's subscriptions wait for the result. Otherwise they would deliver the
 //! events that a restore of the database was meant to undo.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,7 +19,8 @@ pub(crate) enum Lineage {
     ///
     /// The stream sets it once it is verified and has caught up, or a short time after polling has begun, and the
     /// watchdog renews the time at each check. A recovery, or the examination after a failure, sets it if no published
-    /// transaction is missing or if `on.gap=recover` continues without doubts. The examination also sets it without a
+    /// transaction is missing or if `on.gap=recover` continues without doubts and `undone.events` is `deliver`. With
+    /// `skip`, the recovery sets it once it has stored the list of undone events. The examination also sets it without a
     /// check if the stream failed at an unpublished row.
     Intact(Instant),
     /// Another process streams from the slot, and so has made the check. A standby sets it after it has waited for the
@@ -30,8 +31,8 @@ pub(crate) enum Lineage {
     /// The connector sets it when it waits for PostgreSQL or opens a further session, and the stream sets it during a
     /// long backlog. A recovery or an examination sets it when it cannot decide. It never replaces `Rewound`.
     Unclear,
-    /// The database has gone back in time, and a person has to decide. The text says how to undo the lost events. A
-    /// recovery, or the examination after a failure, sets it.
+    /// The database has gone back in time. A person has to decide, or a recovery has yet to list the undone events. The
+    /// text says what to do. A recovery, or the examination after a failure, sets it.
     Rewound(String),
 }
 
@@ -39,6 +40,7 @@ pub(crate) enum Lineage {
 pub(crate) struct SharedLineage {
     latest: Mutex<Lineage>,
     is_watched: AtomicBool,
+    rewinds: AtomicU64,
 }
 
 impl SharedLineage {
@@ -49,9 +51,17 @@ impl SharedLineage {
     /// A database that has gone back in time is not excused by becoming unreachable.
     pub(crate) fn set(&self, lineage: Lineage) {
         let mut latest = self.latest.lock();
+        if let Lineage::Rewound(_) = lineage {
+            self.rewinds.fetch_add(1, Ordering::Relaxed);
+        }
         if !matches!((&*latest, &lineage), (Lineage::Rewound(_), Lineage::Unclear)) {
             *latest = lineage;
         }
+    }
+
+    /// A number that changes with each report of a rewind, so that a subscription cannot miss a brief one.
+    pub(crate) fn rewinds(&self) -> u64 {
+        self.rewinds.load(Ordering::Relaxed)
     }
 
     /// A new session may reach another server, so the last session's result no longer holds.

@@ -10,6 +10,7 @@ use pillion_backup::{Ancestor, BackupError, Entry, History, Manifest, Progress, 
 use pillion_broker::RunningBroker;
 use pillion_broker::internal::backup::{Restore, source};
 use pillion_cdc::internal::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
+use pillion_cdc::internal::record_restore;
 use serde::{Deserialize, Serialize};
 
 use super::note::Note;
@@ -39,6 +40,9 @@ pub(crate) struct Restored {
     /// Set while only `backup.restore` has used the directory, so that no client has written to it.
     #[serde(default)]
     pub(crate) is_automatic: bool,
+    /// Whether a person has chosen an earlier time than that of the newest backup.
+    #[serde(default)]
+    is_chosen_time: bool,
 }
 
 /// A backup to restore, among all histories of its destination.
@@ -49,12 +53,13 @@ pub(crate) struct Chosen<'a> {
     pub(crate) entry: &'a Entry,
     pub(crate) manifest: &'a Manifest,
     pub(crate) is_automatic: bool,
+    pub(crate) is_chosen_time: bool,
 }
 
 impl Chosen<'_> {
     /// Writes the backup and its mark. The writes block the calling thread.
     pub(crate) async fn restore(self, directory: &Path, progress: Progress<'_>) -> Result<()> {
-        let Self { store, all, history, entry, manifest, is_automatic } = self;
+        let Self { store, all, history, entry, manifest, is_automatic, is_chosen_time } = self;
         let header = &manifest.header;
         let mark = Restored {
             history: entry.history.clone(),
@@ -65,6 +70,7 @@ impl Chosen<'_> {
             ancestors: history.line(all),
             url: Some(store.destination().to_string()),
             is_automatic,
+            is_chosen_time,
         };
         // Running clients may know the epoch of any later backup, also of one after an earlier restore.
         let mut leader_epoch = header.leader_epoch;
@@ -165,6 +171,8 @@ impl Restored {
                 Rewind::Gap(gap) => bail!("cannot resume connector {name}: {gap}"),
             }
         }
+        let configs = Vec::from_iter(connectors.iter().map(|connector| &connector.config));
+        record_restore(&configs, self.is_chosen_time).await.context("cannot tell the subscriptions of the restore")?;
         let note = Note {
             ancestors: Some(self.ancestors),
             restored_from: self.url,

@@ -185,7 +185,9 @@ impl<'a> Takeover<'a> {
         let manifest = &entry.manifest(store).await.map_err(with_advice)?;
         tracing::info!(history = entry.history, backup = entry.number, "restoring the newest backup");
         guard.show(&format!("backup {} of history {} is being restored", entry.number, entry.history));
-        Chosen { store, all, history, entry, manifest, is_automatic: true }.restore(directory, &|_, _| {}).await
+        Chosen { store, all, history, entry, manifest, is_automatic: true, is_chosen_time: false }
+            .restore(directory, &|_, _| {})
+            .await
     }
 
     async fn resume(&self) -> Result<()> {

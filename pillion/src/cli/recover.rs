@@ -43,6 +43,9 @@ pub(super) struct Arguments {
     /// Only show the plan
     #[arg(long)]
     dry_run: bool,
+    /// Let subscriptions deliver the events whose transactions the database has lost
+    #[arg(long)]
+    keep_undone: bool,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -56,6 +59,9 @@ impl Arguments {
                 eprintln!("connector {}: skipped, because recovery needs delivery=exactly-once", one.name);
             }
             chosen.retain(|one| one.config.delivery == Delivery::ExactlyOnce);
+        }
+        if self.keep_undone {
+            chosen.iter_mut().for_each(|one| recovery::keep_undone(&mut one.config));
         }
         process::run(Kind::Tool, async {
             // An empty directory stays empty until a plan is accepted, so that it can still be restored.
@@ -167,6 +173,13 @@ impl Arguments {
                     out,
                     "Plan: publish {} from the table, and resume after them.",
                     counted(*missing_rows, "row")
+                )?;
+            }
+            if found.undone_events > 0 {
+                let events = counted(found.undone_events, "published event");
+                writeln!(
+                    out,
+                    "The database lacks {events}, which the subscriptions will skip. --keep-undone prevents that."
                 )?;
             }
             let shown = found.cautions();

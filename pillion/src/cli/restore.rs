@@ -67,14 +67,23 @@ impl Arguments {
         let owner = prepare_for_owner(&std::path::absolute(&directory)?)
             .with_context(|| format!("cannot create {}", directory.display()))?;
         let progress = progress_bar("restoring".to_owned(), BYTES)?;
-        let chosen = Chosen { store: &store, all: &all, history, entry, manifest: &manifest, is_automatic: false };
+        let is_newest = history.backups.last() == Some(entry);
+        let is_chosen_time = !is_newest || selection.at_ms.is_some();
+        let chosen = Chosen {
+            store: &store,
+            all: &all,
+            history,
+            entry,
+            manifest: &manifest,
+            is_automatic: false,
+            is_chosen_time,
+        };
         chosen.restore(&directory, &progress).await?;
         if let Some(owner) = owner {
             hand_over(&directory, &owner).with_context(|| format!("cannot give the files to user {}", owner.uid()))?;
         }
         drop(progress);
 
-        let is_newest = history.backups.last() == Some(entry);
         let older = "this is not the newest backup, so connectors cannot publish the later events by themselves, \
                      except for outboxes with on.gap=recover; see docs/backups.md#restore-an-older-backup";
         let needs_copy = header.slots.iter().any(|copy| header.recovering.iter().all(|slot| copy["slot"] != **slot));

@@ -164,6 +164,7 @@ const ORDERS: &[Order] = &[
             "setup",
             "trace_default",
             "preflight",
+            "undone",
             "readback",
             "publish",
             "registry",

@@ -13,6 +13,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict};
 use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
+use super::losses::Losses;
 use super::outbox::{Candidate, Outbox, Selected};
 use super::tails::{self, Retention, header};
 use super::{Attempt, Plan};
@@ -24,6 +25,7 @@ use crate::progress::anchor::{Witness, Witnesses};
 use crate::progress::gap::Gap;
 use crate::readback::{Entry, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
+use crate::undone::{self, Records, UndoneError};
 
 /// Each takes a bit of memory.
 const CANDIDATES_MAX: u32 = 64_000_000;
@@ -109,8 +111,15 @@ struct Scan {
 }
 
 impl Comparison {
-    pub(super) async fn of(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Diagnosis) -> Result<Self> {
+    /// `losses` are the undone events, if the subscriptions skip them.
+    pub(super) async fn of(
+        attempt: &Attempt<'_>,
+        outbox: &Outbox<'_>,
+        diagnosis: &Diagnosis,
+        losses: Option<&Losses>,
+    ) -> Result<Self> {
         let (config, bound) = (attempt.config, diagnosis.assessment.bound);
+        let undone = undone_records(attempt, losses).await?;
         let router = config.new_router().map_err(RecoveryError::refused)?;
         let selected = outbox.select(&diagnosis.assessment).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
@@ -119,6 +128,10 @@ impl Comparison {
             scan.topics.iter().filter(|(topic, _)| ***topic != *config.dead_letter_topic)
         {
             let retention = tails::read(attempt, topic, bound.time_ms.min(*oldest_ms) - CLOCK_MARGIN_MS, |record| {
+                // A row that was committed again under the id of an undone record is still unpublished.
+                if undone.iter().any(|records| records.contains(record)) {
+                    return Ok(());
+                }
                 let order = event_hash(topic, header(record, "id"), &record.key, &record.value);
                 let has_late_record = record.timestamp_ms > bound.published_ms + COMMIT_MS;
                 Ok(records.push(Row { order, has_late_record, ..Row::default() })?)
@@ -153,17 +166,14 @@ impl Comparison {
         while let Some(row) = rows.next()? {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
-        let mut risks = Vec::new();
-        if diagnosis.assessment.has_lost_commits {
-            risks.push(lost_events(attempt, outbox, diagnosis).await?);
-        }
+        let mut risks = risks_of_losses(attempt, outbox, diagnosis, losses).await?;
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
         if missing_rows > 0 {
             risks.extend(risks_of_tables(outbox, &selected).await?);
         }
-        let plan =
-            Plan { cause: diagnosis.cause.clone(), missing_rows, doubts: diagnosis.assessment.doubts.clone(), risks };
+        let (cause, doubts) = (diagnosis.cause.clone(), diagnosis.assessment.doubts.clone());
+        let plan = Plan { cause, missing_rows, undone_events: losses.map_or(0, |losses| losses.count), doubts, risks };
         Ok(Self {
             plan,
             has_held_rows: judge.risks.contains_key(&Risk::Held),
@@ -334,6 +344,36 @@ async fn risks_of_tables(outbox: &Outbox<'_>, selected: &Selected) -> Result<Vec
         risks.push("the identity column and the rows' times disagree, so events may be out of order".to_owned());
     }
     Ok(risks)
+}
+
+/// The records that this recovery or an earlier one has listed as undone.
+async fn undone_records(attempt: &Attempt<'_>, losses: Option<&Losses>) -> Result<Vec<Records>> {
+    let mut records = match undone::current_records(&attempt.client).await {
+        // A connector that may not read the topic has not written to it either.
+        Err(UndoneError::Forbidden) => Vec::new(),
+        records => records?,
+    };
+    records.extend(losses.iter().flat_map(|losses| losses.records()).cloned());
+    Ok(records)
+}
+
+/// Undone events that the subscriptions skip need a person only if something else may read their topics.
+async fn risks_of_losses(
+    attempt: &Attempt<'_>,
+    outbox: &Outbox<'_>,
+    diagnosis: &Diagnosis,
+    losses: Option<&Losses>,
+) -> Result<Vec<String>> {
+    match losses {
+        Some(losses) if losses.count > 0 || losses.unclear.is_none() => {
+            let groups = attempt.client.admin().list_groups().await.unwrap_or_default();
+            let has_only_subscriptions =
+                !groups.is_empty() && groups.iter().all(|group| group.group_id.starts_with("pillion-subscription-"));
+            Ok(Vec::from_iter(losses.description().filter(|_| !has_only_subscriptions)))
+        }
+        _ if diagnosis.assessment.has_lost_commits => Ok(vec![lost_events(attempt, outbox, diagnosis).await?]),
+        _ => Ok(Vec::new()),
+    }
 }
 
 /// Names the published events whose rows the database lacks.

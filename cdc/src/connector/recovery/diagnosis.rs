@@ -11,8 +11,8 @@ use crate::catalog::Catalog;
 use crate::connector::start;
 use crate::postgres::{ServerIdentity, server};
 use crate::preflight;
-use crate::progress::DatabaseNote;
 use crate::progress::anchor::{Anchor, Point, Witnesses};
+use crate::progress::{DatabaseNote, Progress};
 use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
 use crate::source::polling::{self, identity};
@@ -29,6 +29,8 @@ pub(super) struct Diagnosis {
     pub(super) anchor: Option<Anchor>,
     pub(super) cause: String,
     pub(super) assessment: Assessment,
+    /// Whether the server is a promoted standby or a recovered base backup of the one from which the connector has published.
+    pub(super) has_forked: bool,
 }
 
 impl Diagnosis {
@@ -120,7 +122,9 @@ impl Diagnosis {
             now_ms: outbox.now_ms,
         };
         let assessment = facts.assess(anchored.as_ref());
-        Ok(Self { server: facts.server, stored, anchor: anchored.map(|it| it.anchor), cause, assessment })
+        let is_ancestor = |it: &Progress| it.system_id == facts.server.system_id && it.timeline < facts.server.timeline;
+        let has_forked = facts.progress.as_ref().is_some_and(is_ancestor);
+        Ok(Self { server: facts.server, stored, anchor: anchored.map(|it| it.anchor), cause, assessment, has_forked })
     }
 }
 

@@ -47,6 +47,9 @@ pub enum Doubt {
         "if this database is a clone or is unrelated, the resynchronization deletes the other database's rows from the topics. Renamed columns are not followed to another server, so the settings must name each excluded or masked column as it is called now"
     )]
     ReplacedTables,
+    /// The database has lost commits, and their events cannot all be listed, for this reason.
+    #[error("subscriptions may deliver events that the database has lost, which cannot all be identified because {0}")]
+    UnclearLosses(String),
     /// This table lacks the row with this id.
     #[error("{0} lacks published event {1}, so rows are being deleted, or this is a clone or a restored database")]
     MissingWitness(String, String),
@@ -58,10 +61,20 @@ pub enum Doubt {
 impl Doubt {
     /// Whether a row may stay in the table unpublished. The other doubts concern repeats, or events that have no row.
     pub(super) fn may_skip_rows(&self) -> bool {
-        use Doubt::{BegunByPerson, Messages, Moved, NoProgress, NoWitness, OldBackup, RepeatedLoss, StaleBroker};
+        use Doubt::{
+            BegunByPerson, Messages, Moved, NoProgress, NoWitness, OldBackup, RepeatedLoss, StaleBroker, UnclearLosses,
+        };
         !matches!(
             self,
-            BegunByPerson | Messages | Moved(..) | NoProgress | NoWitness | OldBackup | RepeatedLoss | StaleBroker
+            BegunByPerson
+                | Messages
+                | Moved(..)
+                | NoProgress
+                | NoWitness
+                | OldBackup
+                | RepeatedLoss
+                | StaleBroker
+                | UnclearLosses(_)
         )
     }
 }

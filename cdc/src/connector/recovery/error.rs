@@ -14,6 +14,7 @@ use crate::publish::PublishError;
 use crate::readback::ReadError;
 use crate::source::ReplicationError;
 use crate::source::stored::TableError;
+use crate::undone::UndoneError;
 
 pub(super) type Result<T> = std::result::Result<T, RecoveryError>;
 
@@ -125,6 +126,17 @@ impl From<ConnectorError> for RecoveryError {
             // The snapshot's connection was lost, or another process has taken over.
             ConnectorError::Postgres(_) | ConnectorError::Start(_) => Self::of(&error, true),
             error => Self::Publishing(Box::new(error)),
+        }
+    }
+}
+
+impl From<UndoneError> for RecoveryError {
+    fn from(error: UndoneError) -> Self {
+        match error {
+            UndoneError::Unavailable(_) => Self::Interrupted(error.to_string()),
+            _ => Self::Refused(format!(
+                "{error}. Correct that, or let the subscriptions deliver the undone events with `pillion recover --keep-undone`"
+            )),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Fills a gap from the outbox table, after the slot was lost or the server replaced.
 //!
 //! ```text
-//!  1  lock, diagnose, and fence the former producer
+//!  1  lock, diagnose, fence the former producer, and list the undone events
 //!  2  create a temporary slot; its snapshot has exactly the rows that it will not stream
 //!  3  compare the rows above the horizon with the topics
 //!  4  commit `Progress::recovering`, drop the old slot, and publish the missing rows through the usual engine
@@ -19,6 +19,7 @@ mod comparison;
 mod diagnosis;
 mod doubt;
 mod error;
+mod losses;
 mod outbox;
 mod probe;
 pub(super) mod rewind;
@@ -34,6 +35,7 @@ pub(super) mod unattended;
 use futures_util::future::BoxFuture;
 use pillion_client::Client;
 use serde::Serialize;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{ConnectorConfig, Delivery, SourceMode};
@@ -52,6 +54,7 @@ use diagnosis::Diagnosis;
 pub use doubt::Doubt;
 pub use error::RecoveryError;
 use error::Result;
+use losses::Losses;
 use outbox::Outbox;
 use probe::EventsWithoutRows;
 use slot::NewSlot;
@@ -69,6 +72,8 @@ pub struct Plan {
     pub cause: String,
     /// The rows to publish.
     pub missing_rows: u64,
+    /// The published events that the database has lost, and that subscriptions will skip.
+    pub undone_events: u64,
     /// The reasons for which `on.gap=recover` leaves the decision to a person.
     pub doubts: Vec<Doubt>,
     /// The events that may be lost, repeated or reordered.
@@ -97,11 +102,13 @@ pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
         if config.capture.is_enabled() {
             return tables::plan(&attempt).await;
         }
-        let Some(diagnosis) = Diagnosis::of(&attempt).await? else {
+        let Some(mut diagnosis) = Diagnosis::of(&attempt).await? else {
             return attempt.refuse_skipped_rows().await.map(|()| None);
         };
+        let lineage = rewind::lineage(&attempt, &diagnosis).await?;
+        let losses = attempt.find_losses(&mut diagnosis, &lineage).await?;
         let outbox = Outbox::open(&attempt, None).await?;
-        Ok(Some(Comparison::of(&attempt, &outbox, &diagnosis).await?.plan))
+        Ok(Some(Comparison::of(&attempt, &outbox, &diagnosis, losses.as_ref()).await?.plan))
     })
 }
 
@@ -160,25 +167,17 @@ impl<'a> Attempt<'a> {
 
     async fn run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
         let (config, status) = (self.config, &self.config.status);
-        let Some(diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
+        let Some(mut diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
         let lineage = rewind::lineage(self, &diagnosis).await?;
         status.lineage().set(lineage.clone());
-        if diagnosis.assessment.doubts.iter().any(|doubt| !accepted.contains(doubt)) {
-            let advice = match lineage {
-                Lineage::Rewound(advice) => advice,
-                _ => "Run `pillion recover`, which shows its plan and asks".to_owned(),
-            };
-            return Err(RecoveryError::Doubtful {
-                advice,
-                cause: diagnosis.cause,
-                doubts: diagnosis.assessment.doubts,
-            });
-        }
+        require_consent(&diagnosis, accepted, &lineage)?;
+
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");
         status.progress().connected(config.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
-        let mut stored = diagnosis.stored.as_ref().map(|it| &it.progress);
+        let progress = diagnosis.stored.as_ref().map(|it| it.progress.clone());
+        let mut stored = progress.as_ref();
         match stored.filter(|it| it.system_id != name.system_id) {
             // A poller's progress has no address, so it may belong to a database that is still in use.
             Some(_) if self.is_polled() => stored = None,
@@ -189,16 +188,24 @@ impl<'a> Attempt<'a> {
         if publisher.progress() != stored {
             return Err(RecoveryError::Interrupted("the progress has changed meanwhile".to_owned()));
         }
+
+        let losses = self.find_losses(&mut diagnosis, &lineage).await?;
+        require_consent(&diagnosis, accepted, &lineage)?;
+        if let Some(losses) = &losses {
+            losses.publish(self).await?;
+            status.lineage().set(Lineage::Intact(Instant::now()));
+        }
+
         let comparison = if self.is_polled() {
             let window = polling::recovery::NewWindow::open(config, &diagnosis.server, stored).await?;
-            let comparison = self.fill(publisher, &diagnosis, &window.snapshot, window.sample).await?;
+            let comparison = self.fill(publisher, &diagnosis, losses.as_ref(), &window.snapshot, window.sample).await?;
             let publisher = self.fence(&name).await?;
             status.progress().recovered_by_polling();
             commit(publisher, &window.progress).await?;
             comparison
         } else {
             let slot = NewSlot::create(self).await?;
-            let comparison = self.fill(publisher, &diagnosis, &slot.snapshot, slot.sample).await?;
+            let comparison = self.fill(publisher, &diagnosis, losses.as_ref(), &slot.snapshot, slot.sample).await?;
             self.finish(slot, diagnosis, &comparison).await?;
             comparison
         };
@@ -206,11 +213,22 @@ impl<'a> Attempt<'a> {
         Ok(Some(comparison.plan))
     }
 
+    /// Lists the undone events if the subscriptions are to skip them, and adds a doubt if the list may be incomplete.
+    async fn find_losses(&self, diagnosis: &mut Diagnosis, lineage: &Lineage) -> Result<Option<Losses>> {
+        if !self.config.kafka.skips_undone || !matches!(lineage, Lineage::Rewound(_)) {
+            return Ok(None);
+        }
+        let losses = Box::pin(Losses::find(self, diagnosis)).await?;
+        diagnosis.assessment.doubts.extend(losses.doubt());
+        Ok(Some(losses))
+    }
+
     /// Steps 3 and 4.
     async fn fill(
         &self,
         publisher: impl Publisher,
         diagnosis: &Diagnosis,
+        losses: Option<&Losses>,
         snapshot: &str,
         sample: Sample,
     ) -> Result<Comparison> {
@@ -221,7 +239,7 @@ impl<'a> Attempt<'a> {
         if outbox.find(&diagnosis.assessment.witnesses).await?.len() < diagnosis.assessment.witnesses.len() {
             return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
         }
-        let mut comparison = Comparison::of(self, &outbox, diagnosis).await?;
+        let mut comparison = Comparison::of(self, &outbox, diagnosis, losses).await?;
         let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
         if anchor.is_restored && !anchor.has_events_without_rows() {
             // The first such event may have followed the backup, or the loss of the broker.
@@ -320,6 +338,24 @@ impl<'a> Attempt<'a> {
     fn name(&self, system_id: &str) -> SourceName {
         SourceName { system_id: system_id.to_owned(), slot: self.config.slot.clone() }
     }
+}
+
+/// Fails if the diagnosis has a doubt that a person has not accepted.
+fn require_consent(diagnosis: &Diagnosis, accepted: &[Doubt], lineage: &Lineage) -> Result<()> {
+    let doubts = &diagnosis.assessment.doubts;
+    if doubts.iter().all(|doubt| accepted.contains(doubt)) {
+        return Ok(());
+    }
+    let advice = match lineage {
+        Lineage::Rewound(advice) => advice,
+        _ => "Run `pillion recover`, which shows its plan and asks",
+    };
+    Err(RecoveryError::Doubtful { advice: advice.to_owned(), cause: diagnosis.cause.clone(), doubts: doubts.clone() })
+}
+
+/// Makes a recovery leave the undone events to the subscriptions, whatever `undone.events` is.
+pub fn keep_undone(config: &mut ConnectorConfig) {
+    config.kafka.skips_undone = false;
 }
 
 async fn commit(mut publisher: impl Publisher, progress: &Progress) -> Result<()> {

@@ -160,8 +160,17 @@ impl<'a> Outbox<'a> {
 
     /// The ids that no table has.
     pub(super) async fn lacking(&self, ids: Vec<String>) -> Result<Vec<String>> {
+        self.lacking_until(ids, None).await
+    }
+
+    /// The ids that no table has in a row that was written by `time_ms`. A row without a time counts as early enough.
+    pub(super) async fn lacking_until(&self, ids: Vec<String>, time_ms: Option<i64>) -> Result<Vec<String>> {
         let id = identifier(&self.config.router.event_id);
-        let except = self.tables.iter().map(|table| format!(" except select {id}::text from {}", table.quoted()));
+        let except = self.tables.iter().enumerate().map(|(index, table)| {
+            let is_later =
+                time_ms.map_or("false".to_owned(), |ms| format!("{} > {}", self.time(index), timestamp(ms + 1)));
+            format!(" except select {id}::text from {} where ({is_later}) is not true", table.quoted())
+        });
         let query = format!("select json_array_elements_text($1::json){} order by 1", except.collect::<String>());
         let rows = self.client.query(&query, &[&serde_json::Value::from(ids).to_string()]).await?;
         rows.iter().map(|row| Ok(row.try_get(0)?)).collect()

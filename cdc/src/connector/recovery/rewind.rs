@@ -20,11 +20,15 @@ const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
 const _: () = assert!(EXAMINATION_TIMEOUT.as_secs() < super::probe::READ_TIME_MAX.as_secs());
 /// The number of records among which the first lost event is searched.
 const SEARCHED_RECORDS_MAX: usize = 1000;
+const FAILOVER_ADVICE: &str = "A failover has lost its last commits, and the subscriptions wait until a recovery has listed their \
+    events. If the connector has failed, run `pillion recover`, which shows its plan and asks";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Finding {
     Intact,
     Unclear,
+    /// A promotion has lost the last commits, and nothing else is in doubt.
+    FailedOver,
     Rewound,
     /// The only evidence is that the last published row is missing.
     RewoundUnlessDeleted,
@@ -73,21 +77,25 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
 /// The meaning of a gap for the subscriptions.
 pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Lineage> {
     let is_replaced = diagnosis.stored.as_ref().is_some_and(|it| it.progress.system_id != diagnosis.server.system_id);
-    Ok(match judge(&diagnosis.assessment, is_replaced, attempt.config.kafka.recovers) {
-        Finding::Intact => Lineage::Intact(Instant::now()),
+    let options = &attempt.config.kafka;
+    let rewound = |time| Lineage::Rewound(if options.skips_undone { skipping_advice(time) } else { advice(time) });
+    Ok(match judge(&diagnosis.assessment, is_replaced) {
+        Finding::FailedOver if options.skips_undone => Lineage::Rewound(FAILOVER_ADVICE.to_owned()),
+        Finding::FailedOver if !options.recovers => Lineage::Unclear,
+        Finding::Intact | Finding::FailedOver => Lineage::Intact(Instant::now()),
         Finding::Unclear => Lineage::Unclear,
-        Finding::Rewound => Lineage::Rewound(advice(time_before_loss(attempt, diagnosis).await?)),
+        Finding::Rewound => rewound(time_before_loss(attempt, diagnosis).await?),
         Finding::RewoundUnlessDeleted if diagnosis.anchor.as_ref().is_some_and(|it| it.lacks_rows) => Lineage::Unclear,
         // A service that deletes its rows leaves no older one, whereas a restore does.
         Finding::RewoundUnlessDeleted => match time_before_loss(attempt, diagnosis).await? {
             None => Lineage::Unclear,
-            time => Lineage::Rewound(advice(time)),
+            time => rewound(time),
         },
     })
 }
 
-/// `is_replaced` means that the server has another system identifier, and `recovers` is `on.gap=recover`.
-fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding {
+/// `is_replaced` means that the server has another system identifier.
+fn judge(assessment: &Assessment, is_replaced: bool) -> Finding {
     // A missing row alone may only mean that the service deletes its rows.
     let may_be_dump = is_replaced || assessment.has_changed_publication;
     let shows_restore = |doubt: &Doubt| match doubt {
@@ -95,8 +103,10 @@ fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding 
         Doubt::MissingWitness(..) => may_be_dump,
         _ => false,
     };
-    if !assessment.has_lost_commits || recovers && assessment.doubts.is_empty() {
+    if !assessment.has_lost_commits {
         Finding::Intact
+    } else if assessment.doubts.is_empty() {
+        Finding::FailedOver
     } else if assessment.doubts.iter().any(shows_restore) {
         let rests_on_row = assessment.doubts.iter().any(|it| matches!(it, Doubt::MissingWitness(..) | Doubt::NoAnchor));
         if rests_on_row { Finding::RewoundUnlessDeleted } else { Finding::Rewound }
@@ -105,11 +115,25 @@ fn judge(assessment: &Assessment, is_replaced: bool, recovers: bool) -> Finding 
     }
 }
 
-fn advice(time: Option<String>) -> String {
-    let restore = match time {
+fn restore_command(time: Option<String>) -> String {
+    match time {
         Some(time) => format!("`pillion restore --at {time}`"),
         None => "`pillion restore --at TIME` with a time just before the database's recovery point".to_owned(),
-    };
+    }
+}
+
+/// The advice with `undone.events=skip`.
+fn skipping_advice(time: Option<String>) -> String {
+    format!(
+        "The topics have events that the database lacks. Run `pillion recover`, which shows its plan and asks. The \
+         subscriptions then skip those events, unless you add --keep-undone. If Kafka consumers must not receive them \
+         either, follow docs/failover.md#remove-the-undone-events-with-a-backup instead, with {}",
+        restore_command(time)
+    )
+}
+
+fn advice(time: Option<String>) -> String {
+    let restore = restore_command(time);
     format!(
         "The topics have events that the database lacks. If you restored it to undo them, stop pillion, move its data \
          directory away, run {restore}, and start once with --resume-after-restore. Without a backup, see \
@@ -161,7 +185,7 @@ async fn first_lost_ms(
 
 #[cfg(test)]
 mod tests {
-    use super::Finding::{Intact, Rewound, RewoundUnlessDeleted, Unclear};
+    use super::Finding::{FailedOver, Intact, Rewound, RewoundUnlessDeleted, Unclear};
     use super::*;
 
     #[test]
@@ -175,7 +199,7 @@ mod tests {
         };
         let recreated = Assessment { has_changed_publication: true, ..lost(missing()) };
         for (name, assessment, is_replaced, expected) in [
-            ("failover", lost(None), false, Intact),
+            ("failover", lost(None), false, FailedOver),
             ("complete move", Assessment { has_lost_commits: false, ..lost(moved()) }, true, Intact),
             ("base backup", lost(Some(Doubt::Rewound)), false, Rewound),
             ("recent point at a new address", lost(moved()), false, Rewound),
@@ -185,8 +209,7 @@ mod tests {
             ("deleted rows", lost(missing()), false, Unclear),
             ("failover with messages", lost(Some(Doubt::Messages)), false, Unclear),
         ] {
-            assert_eq!(judge(&assessment, is_replaced, true), expected, "{name}");
+            assert_eq!(judge(&assessment, is_replaced), expected, "{name}");
         }
-        assert_eq!(judge(&lost(None), false, false), Unclear);
     }
 }

@@ -38,7 +38,13 @@ pub(super) async fn plan(attempt: &Attempt<'_>) -> Result<Option<Plan>> {
     let cause = cause(attempt).await?;
     let doubts = if matches!(cause, Some(Cause::Replaced { .. })) { vec![Doubt::ReplacedTables] } else { Vec::new() };
     let risk = "the changes in the gap are lost. A resynchronization publishes the current rows, and deletes the others from the topics. If the status reports a table as stale instead, run `pillion cdc resync`";
-    Ok(cause.map(|it| Plan { cause: it.to_string(), missing_rows: 0, doubts, risks: vec![risk.to_owned()] }))
+    Ok(cause.map(|it| Plan {
+        cause: it.to_string(),
+        missing_rows: 0,
+        undone_events: 0,
+        doubts,
+        risks: vec![risk.to_owned()],
+    }))
 }
 
 pub(super) async fn recover(

@@ -228,7 +228,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// Lets the other connectors' timers run once the backlog is published. Returns whether it is.
     fn report_caught_up(&self) -> bool {
         let status = &self.via.config.status;
-        let is_idle = !self.writer.has_in_flight() && !self.writer.has_uncommitted() && self.reader.transaction().is_none();
+        let is_idle =
+            !self.writer.has_in_flight() && !self.writer.has_uncommitted() && self.reader.transaction().is_none();
         let is_caught_up = if self.via.config.source_options.mode == SourceMode::Polling {
             is_idle && self.started.elapsed() >= FIRST_POLL_TIME && !flow(status).has_unreceived
         } else {

@@ -4,9 +4,10 @@
 //! the same producer id.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use pillion_client::batches::BatchHeader;
-use pillion_client::{Client, Header, Offset, TopicListing};
+use pillion_client::{Client, ClientError, ConsumedRecord, Header, Offset, TopicListing};
 
 use super::KafkaCluster;
 use super::partition_counts::HEADER_PREFIX;
@@ -18,6 +19,8 @@ use crate::status::Status;
 /// The offsets at the end of a progress topic that are read. Some of them are markers and aborted records.
 const TAIL_OFFSETS: i64 = 16;
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
+/// A response exceeds its usual size only for a single batch, which the consumer has just read too.
+const EVENT_BATCH_BYTES_MAX: usize = 128 << 20;
 
 /// The ids among `wanted` with which the connector has published, as far as `client` can read its progress.
 pub async fn own_producer_ids(
@@ -65,7 +68,7 @@ async fn own_headers(client: &Client, config: &ConnectorConfig, topic: &str) -> 
 }
 
 /// The producer ids at both ends of a progress topic. A restart keeps the id, so there is usually only one.
-async fn producer_ids(client: &Client, topic: &str) -> Option<BTreeSet<i64>> {
+pub(crate) async fn producer_ids(client: &Client, topic: &str) -> Option<BTreeSet<i64>> {
     let admin = client.admin();
     let start = admin.list_offsets(topic, Offset::Earliest).await.ok()?.first()?.offset?;
     let end = admin.list_stable_offsets(topic).await.ok()?.first()?.offset?;
@@ -77,4 +80,32 @@ async fn producer_ids(client: &Client, topic: &str) -> Option<BTreeSet<i64>> {
         ids.extend(batches.filter_map(|batch| BatchHeader::parse(batch).ok()).map(|header| header.producer_id));
     }
     Some(ids)
+}
+
+/// The offsets of the batches that one of `producers` has written, among those of `records`, which are of one partition.
+pub(crate) async fn offsets_of(
+    client: &Client,
+    records: &[ConsumedRecord],
+    producers: &BTreeSet<i64>,
+) -> Result<Vec<RangeInclusive<i64>>, ClientError> {
+    let (Some(first), Some(last)) = (records.first(), records.last()) else { return Ok(Vec::new()) };
+    let (reader, mut next, mut own) = (client.batch_reader(EVENT_BATCH_BYTES_MAX), first.offset, Vec::new());
+    while next <= last.offset {
+        let response = reader.fetch(&first.topic, &[(first.partition, next)]).await?;
+        let batches = response.iter().flat_map(|partition| &partition.batches);
+        let before = next;
+        for header in batches.filter_map(|batch| BatchHeader::parse(batch).ok()) {
+            let end = header.base_offset + i64::from(header.last_offset_delta);
+            own.extend(producers.contains(&header.producer_id).then_some(header.base_offset..=end));
+            next = next.max(end + 1);
+        }
+        if next == before {
+            return Err(ClientError::OffsetOutOfRange {
+                topic: first.topic.to_string(),
+                partition: first.partition,
+                offset: next,
+            });
+        }
+    }
+    Ok(own)
 }

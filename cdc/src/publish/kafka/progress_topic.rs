@@ -39,7 +39,7 @@ enum ProgressTopicError {
 
 /// The last committed progress record of a source.
 pub(crate) struct Stored {
-    pub(super) topic: String,
+    pub(crate) topic: String,
     pub(crate) progress: Progress,
     pub(crate) headers: Vec<Header>,
 }

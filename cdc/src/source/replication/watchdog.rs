@@ -164,6 +164,8 @@ impl Monitor {
         walsender_pid: i32,
     ) -> Monitor {
         let (config, server_lsn, warning) = (Arc::clone(config), Arc::default(), RetentionWarning::default());
+        // The rows of an earlier session may be missing because a failover has lost them.
+        config.status.table_restore().take_rows();
         Monitor {
             rows: RowWatch::new(&config),
             switch: SwitchWatch::default(),

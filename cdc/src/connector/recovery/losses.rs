@@ -1,0 +1,313 @@
+//! Finds the connector's records whose transactions the database has lost, so that subscriptions can skip them.
+//!
+//! A record whose row is missing may also have been pruned or deleted, or belong to another sender. It counts as undone only
+//! if this connector wrote it after the point at which the histories fork, and the outbox keeps its rows.
+
+use std::collections::{BTreeSet, HashSet};
+
+use pillion_client::{ConsumedRecord, Offset};
+
+use super::bound::{CLOCK_MARGIN_MS, COMMIT_MS};
+use super::diagnosis::Diagnosis;
+use super::error::Result;
+use super::outbox::Outbox;
+use super::tails::{self, header};
+use super::{Attempt, Doubt};
+use crate::progress::DatabaseNote;
+use crate::progress::anchor::Anchor;
+use crate::publish::authorship;
+use crate::readback::{Extent, TopicReader};
+use crate::undone::{self, ENTRY_RANGES_MAX, Finding, Records};
+
+/// The most ranges of offsets in one recovery. Each subscription keeps them in memory.
+const RANGES_MAX: usize = 50_000;
+/// The number of records whose rows one query looks for.
+const LOOKUP_RECORDS: usize = 10_000;
+const EXAMPLES_MAX: usize = 5;
+
+/// The result of the search.
+#[derive(Debug, Default)]
+pub(super) struct Losses {
+    records: Vec<Records>,
+    /// The number of undone events.
+    pub(super) count: u64,
+    examples: Vec<String>,
+    /// The reason why other events may be undone too, although they are delivered.
+    pub(super) unclear: Option<String>,
+}
+
+/// The times that decide about a record, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy)]
+struct Times {
+    /// No earlier transaction is lost.
+    fork_ms: i64,
+    /// The rows of earlier records may have been pruned.
+    pruned_ms: i64,
+}
+
+/// The state of a record's row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Row {
+    Present,
+    /// A row has its id, but was written after the last published commit.
+    WrittenAgain,
+    Absent,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Valid,
+    Undone,
+    Unclear(&'static str),
+}
+
+/// A record of any producer. `id` is set for the connector's own events.
+struct Seen {
+    partition: i32,
+    offset: i64,
+    time_ms: i64,
+    id: Option<String>,
+}
+
+impl Times {
+    fn verdict(self, record_ms: i64, row: Row) -> Verdict {
+        match row {
+            Row::Present => Verdict::Valid,
+            Row::WrittenAgain if record_ms < self.fork_ms => Verdict::Valid,
+            Row::Absent if record_ms < self.fork_ms && record_ms < self.pruned_ms => Verdict::Valid,
+            Row::Absent if record_ms < self.fork_ms => {
+                Verdict::Unclear("the outbox also lacks the rows of earlier events")
+            }
+            Row::Absent if record_ms < self.pruned_ms => {
+                Verdict::Unclear("some of them are older than outbox.retention.ms")
+            }
+            Row::Absent | Row::WrittenAgain => Verdict::Undone,
+        }
+    }
+}
+
+impl Losses {
+    /// Searches the topics. It needs a connection without an open transaction.
+    pub(super) async fn find(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Self> {
+        let Attempt { config, control, client, .. } = attempt;
+        let unclear = |reason: &str| Ok(Self { unclear: Some(reason.to_owned()), ..Self::default() });
+        let Some(stored) = &diagnosis.stored else { return Ok(Self::default()) };
+        if config.router.event_timestamp.is_some() {
+            return unclear("table.field.event.timestamp hides when they were committed");
+        }
+        if diagnosis.anchor.as_ref().is_some_and(Anchor::has_events_without_rows)
+            || DatabaseNote::EventsWithoutRows.load(control, &config.slot).await? > 0
+        {
+            return unclear("the service deletes outbox rows or emits logical messages");
+        }
+        let Some(producers) = authorship::producer_ids(client, &stored.topic).await.filter(|ids| !ids.is_empty())
+        else {
+            return unclear("its records cannot be told from those of other producers");
+        };
+
+        let replayed_ms = last_replayed_ms(attempt).await;
+        let outbox = Outbox::open(attempt, None).await?;
+        let bound = diagnosis.assessment.bound;
+        // A later time is that of a restart since the promotion.
+        let replayed_ms =
+            replayed_ms.filter(|time_ms| *time_ms <= bound.published_ms + COMMIT_MS && diagnosis.has_forked);
+        let survivor_ms = match replayed_ms {
+            None => outbox.last_time_before(bound.published_ms).await?,
+            known => known,
+        };
+        let Some(fork_ms) = survivor_ms.max(bound.xid.map(|_| bound.time_ms)) else {
+            outbox.client.batch_execute("COMMIT").await?;
+            return unclear("the outbox has no earlier row that shows where the loss begins");
+        };
+        let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
+        let times = Times { fork_ms: fork_ms - COMMIT_MS, pruned_ms: outbox.now_ms.saturating_sub(retention_ms) };
+
+        let known = undone::current_records(client).await?;
+        let mut search = Search {
+            attempt,
+            outbox: &outbox,
+            producers,
+            known,
+            times,
+            published_ms: bound.published_ms,
+            losses: Self::default(),
+        };
+        for topic in client.admin().list_topics().await? {
+            if topic.name != config.dead_letter_topic && stored.topics().any(|own| own == topic.name) {
+                search.topic(&topic.name, &topic.topic_id.to_string()).await?;
+            }
+        }
+        outbox.client.batch_execute("COMMIT").await?;
+        Ok(search.losses)
+    }
+
+    /// The doubt that leaves the decision to a person.
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        self.unclear.clone().map(Doubt::UnclearLosses)
+    }
+
+    pub(super) fn records(&self) -> &[Records] {
+        &self.records
+    }
+
+    /// A sentence about the undone events, if there are any.
+    pub(super) fn description(&self) -> Option<String> {
+        let (count, examples) = (self.count, self.examples.join(", "));
+        (count > 0).then(|| {
+            format!(
+                "the database lacks {count} of the published events, which the log lists ({examples}). Subscriptions skip \
+                 them, but Kafka consumers receive them"
+            )
+        })
+    }
+
+    /// Stores the list for the subscriptions.
+    pub(super) async fn publish(&self, Attempt { client, config, .. }: &Attempt<'_>) -> Result<()> {
+        if self.records.is_empty() {
+            return Ok(());
+        }
+        let findings = self.records.iter().cloned().map(Finding::Records).collect();
+        Ok(undone::write(client, &config.topic_creation, findings).await?)
+    }
+
+    /// Adds a record. `follows_undone` means that the partition's previous record was added too.
+    fn add(&mut self, (topic, topic_id): (&str, &str), record: &Seen, follows_undone: bool) -> bool {
+        let is_same_log = |records: &Records| records.topic == topic && records.partition == record.partition;
+        let ranges: usize = self.records.iter().map(|records| records.ranges.len()).sum();
+        match self.records.last_mut().filter(|records| is_same_log(records)) {
+            Some(records) if follows_undone => {
+                records.ranges.last_mut().into_iter().for_each(|(_, last)| *last = record.offset);
+                records.until_ms = records.until_ms.max(record.time_ms);
+            }
+            _ if ranges >= RANGES_MAX => {
+                self.unclear = Some("they are too many to be listed".to_owned());
+                return false;
+            }
+            Some(records) if records.ranges.len() < ENTRY_RANGES_MAX => {
+                records.ranges.push((record.offset, record.offset));
+                records.until_ms = records.until_ms.max(record.time_ms);
+            }
+            _ => self.records.push(Records {
+                topic: topic.to_owned(),
+                topic_id: topic_id.to_owned(),
+                partition: record.partition,
+                ranges: vec![(record.offset, record.offset)],
+                until_ms: record.time_ms,
+            }),
+        }
+        self.count += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.extend(record.id.clone());
+        }
+        true
+    }
+}
+
+struct Search<'a> {
+    attempt: &'a Attempt<'a>,
+    outbox: &'a Outbox<'a>,
+    producers: BTreeSet<i64>,
+    /// The records that an earlier recovery has listed.
+    known: Vec<Records>,
+    times: Times,
+    published_ms: i64,
+    losses: Losses,
+}
+
+impl Search<'_> {
+    /// Reading starts before the fork, where absent rows would show that the outbox does not keep them.
+    async fn topic(&mut self, topic: &str, topic_id: &str) -> Result<()> {
+        let Attempt { client, config, .. } = self.attempt;
+        let mut extent = Extent::of(client, topic).await?;
+        let from = Offset::Timestamp((self.times.fork_ms - CLOCK_MARGIN_MS).max(0));
+        for ((_, range), start) in extent.0.iter_mut().zip(client.admin().list_offsets(topic, from).await?) {
+            range.start = start.offset.unwrap_or(range.end);
+        }
+
+        let (mut seen, mut follows_undone) = (Vec::new(), false);
+        let mut reader = TopicReader::new(client, topic, &extent).within(config.record_bytes_max());
+        while let Some(records) = reader.next().await? {
+            let own = authorship::offsets_of(client, &records, &self.producers).await?;
+            let is_candidate = |record: &ConsumedRecord| {
+                own.iter().any(|offsets| offsets.contains(&record.offset))
+                    && !self.known.iter().any(|known| known.contains(record))
+            };
+            seen.extend(records.iter().map(|record| Seen {
+                partition: record.partition,
+                offset: record.offset,
+                time_ms: record.timestamp_ms,
+                id: header(record, "id").filter(|_| is_candidate(record)).map(tails::id_text),
+            }));
+            if seen.len() >= LOOKUP_RECORDS {
+                self.judge((topic, topic_id), std::mem::take(&mut seen), &mut follows_undone).await?;
+            }
+        }
+        self.judge((topic, topic_id), seen, &mut follows_undone).await
+    }
+
+    async fn judge(&mut self, topic: (&str, &str), seen: Vec<Seen>, follows_undone: &mut bool) -> Result<()> {
+        let ids = Vec::from_iter(seen.iter().filter_map(|record| record.id.clone()));
+        let without_earlier_row = self.outbox.lacking_until(ids, Some(self.published_ms)).await?;
+        let absent = HashSet::<String>::from_iter(self.outbox.lacking(without_earlier_row.clone()).await?);
+        let without_earlier_row = HashSet::<String>::from_iter(without_earlier_row);
+
+        let mut undone_ids = Vec::new();
+        for record in &seen {
+            let row = match &record.id {
+                Some(id) if absent.contains(id) => Row::Absent,
+                Some(id) if without_earlier_row.contains(id) => Row::WrittenAgain,
+                _ => Row::Present,
+            };
+            let verdict = self.times.verdict(record.time_ms, row);
+            if let Verdict::Unclear(reason) = verdict {
+                self.losses.unclear.get_or_insert_with(|| reason.to_owned());
+            }
+            *follows_undone = verdict == Verdict::Undone && self.losses.add(topic, record, *follows_undone);
+            undone_ids.extend(record.id.as_ref().filter(|_| *follows_undone));
+        }
+        undone_ids.chunks(100).for_each(|ids| tracing::warn!(?ids, "the topics have events that the database lacks"));
+        Ok(())
+    }
+}
+
+/// The commit time of the last transaction that a promoted server has replayed. A server that refuses the function, or has
+/// been restarted, does not report it.
+async fn last_replayed_ms(attempt: &Attempt<'_>) -> Option<i64> {
+    let query = "select floor(1000 * extract(epoch from pg_last_xact_replay_timestamp()))::int8";
+    attempt.control.client().query_one(query, &[]).await.ok()?.try_get(0).ok()?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_record_after_the_fork_whose_row_cannot_be_pruned_is_undone() {
+        let letter = |verdict| match verdict {
+            Verdict::Valid => 'v',
+            Verdict::Undone => 'u',
+            Verdict::Unclear(_) => '?',
+        };
+        // Each result has a letter for a present row, a row that was written again, and an absent one.
+        for (name, fork_ms, pruned_ms, expected) in [
+            ("after the fork", 50, 0, "vuu"),
+            ("before the fork", 150, 0, "vv?"),
+            ("pruned before the fork", 150, 120, "vvv"),
+            ("older than the retention", 50, 120, "vu?"),
+        ] {
+            let verdicts = [Row::Present, Row::WrittenAgain, Row::Absent]
+                .map(|row| Times { fork_ms, pruned_ms }.verdict(100, row));
+            assert_eq!(String::from_iter(verdicts.map(letter)), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn another_senders_record_or_another_partition_ends_a_range() {
+        let mut losses = Losses::default();
+        for (partition, offset, follows_undone) in [(0, 3, false), (0, 5, true), (0, 8, false), (1, 2, true)] {
+            losses.add(("t", "id"), &Seen { partition, offset, time_ms: offset, id: None }, follows_undone);
+        }
+        let ranges = Vec::from_iter(losses.records.iter().map(|it| (it.partition, it.ranges.clone(), it.until_ms)));
+        assert_eq!(ranges, [(0, vec![(3, 5), (8, 8)], 8), (1, vec![(2, 2)], 2)]);
+    }
+}
