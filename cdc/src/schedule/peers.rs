@@ -49,7 +49,10 @@ impl PeerWaits {
             if !wait.is_given_up && (now >= wait.advanced + IDLE_TIME_MAX || now >= wait.began + WAIT_TIME_MAX) {
                 wait.is_given_up = true;
                 let other = &wait.peer.name;
-                tracing::warn!(other, "scheduled events no longer wait for another connector, and may overtake its events");
+                tracing::warn!(
+                    other,
+                    "scheduled events no longer wait for another connector, and may overtake its events"
+                );
             }
             self.0.push(wait);
         }

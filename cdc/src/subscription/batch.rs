@@ -217,6 +217,18 @@ fn event_hash(record: &ConsumedRecord, id: &[u8], event_type: Option<&[u8]>) -> 
     digest(&[Some(record.topic.as_bytes()), record.key.as_deref(), Some(id), event_type, content])
 }
 
+/// SQL for [`event_hash`] of a delivered row `e` that has an id.
+pub(super) const EVENT_HASH: &str = "(
+    SELECT encode(substr(sha256(string_agg(coalesce(int4send(length(part)) || part, int4send(-1)), '' ORDER BY place)), 1, 16), 'hex')::uuid
+    FROM unnest(ARRAY[
+        convert_to(e.topic, 'UTF8'),
+        CASE e.encoding WHEN 'base64' THEN decode(e.key, 'base64') ELSE convert_to(e.key, 'UTF8') END,
+        convert_to(e.id, 'UTF8'),
+        convert_to(e.type, 'UTF8'),
+        CASE WHEN regexp_replace(e.id, '[0-9a-fA-F]', '', 'g') = '/::' THEN int8send((1000 * extract(epoch FROM e.record_time))::int8)
+            WHEN e.encoding = 'base64' THEN decode(e.payload, 'base64') ELSE convert_to(e.payload, 'UTF8') END
+    ]) WITH ORDINALITY parts (part, place))";
+
 /// JSON would escape each control character with six bytes.
 fn header_text(bytes: &[u8]) -> Option<&str> {
     text(bytes).filter(|text| text.bytes().all(|byte| byte >= b' ' || byte.is_ascii_whitespace()))

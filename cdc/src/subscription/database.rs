@@ -13,7 +13,7 @@ use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
 use super::schema::{
     self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TYPE_FUNCTIONS, TYPE_SEQUENCE,
-    TYPE_TABLES, TYPES_REVISION,
+    TYPE_TABLES, TYPES_REVISION, UNDONE_REVISION, UNDONE_TABLE,
 };
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::{identifier, literal, shell_word};
@@ -35,6 +35,8 @@ pub(super) struct Database<'a> {
     pub(super) config: &'a SubscriptionConfig,
     /// Whether the objects for event types were installed when [`open`](Self::open) began.
     pub(super) has_types: bool,
+    /// The same for the table of undone events.
+    pub(super) has_undone: bool,
 }
 
 /// A table or function that exists.
@@ -56,8 +58,14 @@ impl<'a> Database<'a> {
         let objects = database.objects().await?;
         database.has_types = objects.iter().any(|object| object.revision >= Some(TYPES_REVISION));
         let for_types = TYPE_TABLES.iter().chain(&TYPE_FUNCTIONS).filter(|_| database.has_types);
-        let mut expected =
-            TABLES.iter().chain(&FUNCTIONS).chain(for_types).map(|suffix| format!("{}{suffix}", table.name));
+        database.has_undone = objects.iter().any(|object| object.revision >= Some(UNDONE_REVISION));
+        let for_undone = [UNDONE_TABLE].iter().filter(|_| database.has_undone);
+        let mut expected = TABLES
+            .iter()
+            .chain(&FUNCTIONS)
+            .chain(for_types)
+            .chain(for_undone)
+            .map(|suffix| format!("{}{suffix}", table.name));
         match expected.find(|expected| objects.iter().all(|object| object.name != *expected)) {
             Some(missing)
                 if missing == table.name
@@ -120,6 +128,7 @@ impl<'a> Database<'a> {
             let role: String = self.value("SELECT to_json(current_user)").await?;
             let mut grants = schema::grants(table, &role, false);
             grants.extend(schema::type_grants(table, &role).into_iter().filter(|_| self.has_types));
+            grants.extend(self.has_undone.then(|| schema::undone_grant(table, &role)));
             let (object, grants) = (format!("{}.{}", table.schema, denied.name), grants.join(" "));
             return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
         }
@@ -135,7 +144,16 @@ impl<'a> Database<'a> {
 
     /// Fails unless the objects for event types are installed.
     pub(super) fn require_types(&self) -> Result<()> {
-        if self.has_types {
+        self.require_setup(self.has_types)
+    }
+
+    /// Fails unless the table of undone events is installed.
+    pub(super) fn require_undone(&self) -> Result<()> {
+        self.require_setup(self.has_undone)
+    }
+
+    fn require_setup(&self, is_installed: bool) -> Result<()> {
+        if is_installed {
             return Ok(());
         }
         let SubscriptionConfig { name, table, .. } = self.config;
@@ -198,7 +216,7 @@ impl<'a> Database<'a> {
 
     pub(super) async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
         let control = bounded(&SUBSCRIPTION, Control::connect(&config.postgres)).await?;
-        let database = Self { control, config, has_types: false };
+        let database = Self { control, config, has_types: false, has_undone: false };
         let query = "SELECT json_build_array(current_setting('server_encoding'), current_setting('transaction_read_only')::bool)";
         let (encoding, is_read_only): (String, bool) = database.value(query).await?;
         match encoding.as_str() {
@@ -247,7 +265,7 @@ impl<'a> Database<'a> {
                 SELECT proname, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL
                 FROM pg_proc WHERE proname IN ({})
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
-            self.names(&[&TABLES[..], &TYPE_TABLES].concat()),
+            self.names(&[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE]].concat()),
             self.names(&FUNCTIONS),
             self.names(&[SEQUENCE, TYPE_SEQUENCE]),
             self.names(&TYPE_FUNCTIONS),

@@ -14,6 +14,7 @@ use super::database::Database;
 use super::deferred::Deferred;
 use super::error::{Result, SubscriptionError};
 use super::event_types::EventTypes;
+use super::findings::Findings;
 use super::position::{Log, Position, Start};
 use super::reader::{Reader, batch_bytes};
 use super::store::Store;
@@ -28,6 +29,7 @@ pub(super) struct Delivery<'a> {
     partitions: Vec<Partition>,
     /// The consumer has passed these records, so they must be written before any later position is stored.
     deferred: Deferred,
+    findings: &'a Findings,
 }
 
 struct Partition {
@@ -52,6 +54,7 @@ impl<'a> Delivery<'a> {
         store: Store<'a>,
         client: &Client,
         stored: Vec<(Log, Position)>,
+        findings: &'a Findings,
     ) -> Result<Self> {
         let mut reader = Reader::new(config, client);
         // A timeout must not overtake the reply in another topic. Within a topic, a key has only one partition.
@@ -63,8 +66,15 @@ impl<'a> Delivery<'a> {
         reader.consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
         let partitions = stored.into_iter().map(|(log, position)| Partition { log, position, is_unverified: true });
         let tracer = telemetry::record_tracer_provider().map(|it| it.tracer(conventions::scope("pillion-cdc")));
-        let mut delivery =
-            Self { config, store, reader, tracer, partitions: partitions.collect(), deferred: Deferred::default() };
+        let mut delivery = Self {
+            config,
+            store,
+            reader,
+            tracer,
+            partitions: partitions.collect(),
+            deferred: Deferred::default(),
+            findings,
+        };
         for index in 0..delivery.partitions.len() {
             delivery.seek(index).await?;
         }
@@ -213,7 +223,9 @@ impl<'a> Delivery<'a> {
         }
         let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
         for &(index, record) in &records {
-            batch.push(record, self.config, self.tracer.as_ref());
+            if !self.findings.is_undone(record) {
+                batch.push(record, self.config, self.tracer.as_ref());
+            }
             last_records.insert(index, record);
         }
         for (&index, record) in &last_records {
@@ -252,7 +264,8 @@ impl<'a> Delivery<'a> {
         let Partition { log, position, .. } = &mut self.partitions[index];
         let offset = position.last_offset;
         let checkpoint = self.store.checkpoint_before(position).await?;
-        let Some(rewound) = position.rewound(checkpoint, log, is_rewritten) else { return Ok(false) };
+        let restored_end = checkpoint.as_ref().and_then(|it| self.findings.restored_end(log, it.stored_ms));
+        let Some(rewound) = position.rewound(checkpoint, log, is_rewritten, restored_end) else { return Ok(false) };
         *position = rewound;
         self.store.replace(std::slice::from_ref(position)).await?;
         if is_rewritten && !position.diverged {

@@ -6,6 +6,7 @@ use thiserror::Error;
 use tokio_postgres::error::SqlState;
 
 use crate::postgres::ControlError;
+use crate::undone::UndoneError;
 
 /// A failure of a subscription. No message contains a secret or a record's content.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -71,5 +72,11 @@ impl From<AdminError> for SubscriptionError {
             }
             other => Self::new(other.error_code().is_some_and(|code| !code.is_retriable()), other.to_string()),
         }
+    }
+}
+
+impl From<UndoneError> for SubscriptionError {
+    fn from(error: UndoneError) -> Self {
+        Self::new(!matches!(error, UndoneError::Unavailable(_)), error.to_string())
     }
 }

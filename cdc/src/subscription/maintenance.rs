@@ -16,7 +16,7 @@ use super::queue::Queue;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
 use super::status::{SubscriptionSnapshot, SubscriptionStatus};
 use super::trend::{Sample, Trend};
-use super::{schema, staging};
+use super::{schema, staging, undone_events};
 use crate::postgres::quoting::literal;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
     let database = Database::open(config, false).await?;
     let [mut next_warning, mut active, mut interrupted] = [Instant::now(); 3];
-    let activity = || status.update(|status| (status.state, status.delivered));
+    let activity = || status.update(|status| (status.state, status.delivered, status.sessions));
     let mut rollbacks = Rollbacks::default();
     let [fail, failures] = ["_fail", "_failures"].map(|suffix| database.name(suffix));
     let record_failures = format!("SELECT count({fail}(seq, error)) FROM {failures}");
@@ -58,9 +58,13 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         }
         update_types(&database, status).await?;
         let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
-        if !queue.is_outdated && !database.has_types {
+        if !queue.is_outdated && !database.has_undone {
             // The setup has run since the connection was opened.
             return Err(SubscriptionError::Changed);
+        }
+        let has_undone = queue.held.is_some() || queue.handled_undone.is_some();
+        if has_undone {
+            undone_events::forget_repeated(&database).await?;
         }
         // A large table is read less often.
         let next = started + (started.elapsed() * 50).clamp(INTERVAL, INTERVAL_MAX);
@@ -70,7 +74,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             tracing::warn!(pending, cause, "the table has reached max.pending, so delivery waits for the handlers");
             next_warning = started + REMINDER_INTERVAL;
         }
-        let is_empty = queue.pending == 0;
+        let is_empty = queue.pending == 0 && !has_undone;
         let (state, error) = status.update(|status| {
             store_queue(status, queue, &mut trend, config.pending_max);
             (status.state, status.error.clone().filter(|_| status.state == Paused))

@@ -38,6 +38,8 @@ pub(super) struct Checkpoint {
     next_offset: i64,
     last_offset: i64,
     last_hash: Option<String>,
+    /// The time at which it was stored, in milliseconds since 1970.
+    pub(super) stored_ms: i64,
 }
 
 /// A partition as the cluster has it.
@@ -123,14 +125,23 @@ impl Position {
 
     /// The position to try after this one has not matched. Unless the log `is_rewritten`, the last delivered record is
     /// only absent, as it is after compaction, and without a checkpoint the position stays.
-    pub(super) fn rewound(&self, checkpoint: Option<Checkpoint>, log: &Log, is_rewritten: bool) -> Option<Self> {
+    ///
+    /// `restored_end` is the offset at which a restore has cut the log. The records before it are the delivered ones.
+    pub(super) fn rewound(
+        &self,
+        checkpoint: Option<Checkpoint>,
+        log: &Log,
+        is_rewritten: bool,
+        restored_end: Option<i64>,
+    ) -> Option<Self> {
+        let may_have_deleted_new_records = is_rewritten && restored_end.is_none_or(|end| end < log.start);
         Some(match checkpoint {
             // The rewritten records may be among the deleted ones, so this position reports a gap.
-            Some(Checkpoint { next_offset, .. }) if is_rewritten && next_offset < log.start => {
+            Some(Checkpoint { next_offset, .. }) if may_have_deleted_new_records && next_offset < log.start => {
                 Self::at(log, next_offset)
             }
             Some(Checkpoint { last_offset, .. }) if last_offset < log.start => Self::at(log, log.start),
-            Some(Checkpoint { next_offset, last_offset, last_hash }) if last_hash.is_some() || !is_rewritten => {
+            Some(Checkpoint { next_offset, last_offset, last_hash, .. }) if last_hash.is_some() || !is_rewritten => {
                 Self { last_offset, last_hash, ..Self::at(log, next_offset) }
             }
             _ if is_rewritten => Self { diverged: true, ..self.clone() },

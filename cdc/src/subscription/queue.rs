@@ -6,6 +6,7 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::handlers::Holder;
+use super::undone_events::{self, UndoneEvents};
 use super::{schema, staging};
 use crate::postgres::quoting::literal;
 
@@ -32,6 +33,10 @@ pub struct Queue {
     /// Whether `subscription init` would install newer functions.
     #[serde(default)]
     pub is_outdated: bool,
+    /// The events that are held because a restore has removed them from their topics.
+    pub held: Option<UndoneEvents>,
+    /// The events that were handled although their sender has lost them.
+    pub handled_undone: Option<UndoneEvents>,
 }
 
 /// An event without its payload. Its texts are users' data, and are shortened.
@@ -175,11 +180,13 @@ impl Queue {
 
     pub(super) async fn read(database: &Database<'_>, limit: u32) -> Result<Self> {
         let table = database.name("");
+        let [held, handled] = ["held", "handled"].map(|state| undone_events::summary(database, state));
         let query = format!(
             "WITH lanes AS (
                 SELECT min(seq) AS seq, count(*) - 1 AS backlog, bool_or(attempts > 0) AS is_failing FROM {table}
                 GROUP BY coalesce(lane, seq))
              SELECT json_build_object('pending', coalesce(sum(backlog + 1), 0), 'failing', count(*) FILTER (WHERE is_failing),
+                'held', {held}, 'handledUndone', {handled},
                 'oldest', (SELECT r FROM (
                     SELECT {FIELDS}, backlog FROM (SELECT * FROM lanes ORDER BY seq LIMIT 1) l JOIN {table} e USING (seq)) r),
                 'failingEvents', ARRAY(SELECT to_json(r) FROM (

@@ -15,6 +15,7 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::expiry::{ExpiredTopic, expired_topics};
+use super::findings::Findings;
 use super::offsets::list_topics;
 use super::position::Log;
 use super::redelivery_sql::{
@@ -49,6 +50,8 @@ pub struct Choice {
     pub is_ignored: bool,
     /// Whether only discarded events are chosen, together with any that `is_ignored` chooses.
     pub is_discarded: bool,
+    /// Whether only the events are chosen that their sender has lost. Otherwise those are never chosen.
+    pub is_undone: bool,
 }
 
 /// The offset up to which each partition has been read.
@@ -205,6 +208,10 @@ impl<'a> Redelivery<'a> {
 /// Copies the chosen records that have been delivered since `ends`, and advances those. Returns the number of unreadable ones.
 async fn copy_delivered(database: &Database<'_>, client: &Client, choice: &Choice, ends: &mut Ends) -> Result<u64> {
     let (logs, delivered) = delivered_logs(database, client, choice).await?;
+    let findings = Findings::read(client, &logs).await?;
+    let is_chosen = |record: &ConsumedRecord| {
+        choice.matches(record, database.config) && findings.is_undone(record) == choice.is_undone
+    };
     let mut staging = Staging::new(database, client, true);
     for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
         let firsts = match choice.since_ms {
@@ -221,7 +228,7 @@ async fn copy_delivered(database: &Database<'_>, client: &Client, choice: &Choic
                 Some((_, offset)) => offset.max(start)..end.min(offset.saturating_add(1)),
                 None => start..end,
             };
-            staging.copy(log, offsets, &|record| choice.matches(record, database.config)).await?;
+            staging.copy(log, offsets, &is_chosen).await?;
         }
     }
     staging.finish().await

@@ -6,9 +6,13 @@ use crate::postgres::quoting::{identifier, literal};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the functions. Raise it with each change of them; older ones must keep working.
-pub(super) const REVISION: u32 = 4;
+pub(super) const REVISION: u32 = 5;
 /// The first revision that has the objects for event types.
 pub(super) const TYPES_REVISION: u32 = 3;
+/// The first revision that has [`UNDONE_TABLE`].
+pub(super) const UNDONE_REVISION: u32 = 5;
+/// The suffix of the table of undone events, which only pillion uses.
+pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
 pub(super) const INSTALLED_REVISION: &str =
     "coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)')::int, 1)";
@@ -68,6 +72,7 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
     for (placeholder, value) in [
         ("{types.sql}", include_str!("types.sql")),
         ("{workers.sql}", include_str!("workers.sql")),
+        ("{undone.sql}", include_str!("undone.sql")),
         ("{adoption.sql}", include_str!("adoption.sql")),
         ("{batch}", BATCH),
         ("{event_columns}", EVENT_COLUMNS),
@@ -86,7 +91,9 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
         sql = sql.replace(placeholder, value);
     }
     let sequences = [TYPE_SEQUENCE, WORKER_SEQUENCE];
-    for suffix in [&TABLES[..], &TYPE_TABLES, &sequences, &FUNCTIONS, &added_functions, &INDEXES].concat() {
+    for suffix in
+        [&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE], &sequences, &FUNCTIONS, &added_functions, &INDEXES].concat()
+    {
         sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
     }
     for suffix in INDEXES {
@@ -102,8 +109,10 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
     for (role, example, is_worker) in [(role, "pillion", false), (worker_role, "worker", true)] {
         sql.push('\n');
         let name = role.unwrap_or(example);
-        for statement in [grants(table, name, is_worker), type_grants(table, name), worker_grants(table, name)].concat()
-        {
+        let mut statements =
+            [grants(table, name, is_worker), type_grants(table, name), worker_grants(table, name)].concat();
+        statements.extend((!is_worker).then(|| undone_grant(table, name)));
+        for statement in statements {
             sql.push_str(&format!("{}{statement}\n", if role.is_some() { "" } else { "-- " }));
         }
     }
@@ -122,7 +131,7 @@ pub(super) fn lock(table: &TableName) -> String {
 
 /// The names of all tables of the subscription that delivers to `table`, beginning with that one.
 pub(crate) fn table_names(table: &TableName) -> Vec<TableName> {
-    let suffixes = TABLES.iter().chain(&TYPE_TABLES);
+    let suffixes = TABLES.iter().chain(&TYPE_TABLES).chain(&[UNDONE_TABLE]);
     suffixes.map(|suffix| TableName { name: format!("{}{suffix}", table.name), ..table.clone() }).collect()
 }
 
@@ -157,6 +166,11 @@ pub(super) fn type_grants(table: &TableName, role: &str) -> Vec<String> {
         format!("GRANT SELECT, UPDATE ON SEQUENCE {} TO {role};", object(table, TYPE_SEQUENCE)),
         format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, &TYPE_FUNCTIONS)),
     ]
+}
+
+/// The privileges of pillion's role on the table of undone events.
+pub(super) fn undone_grant(table: &TableName, role: &str) -> String {
+    format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {};", object(table, UNDONE_TABLE), identifier(role))
 }
 
 /// The privileges on the objects for workers. Pillion's role needs them to read the workers' version.

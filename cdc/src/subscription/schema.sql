@@ -415,4 +415,5 @@ END
 $pillion$;
 
 {workers.sql}
+{undone.sql}
 {adoption.sql}

@@ -3,6 +3,9 @@
 //! A subscription whose own database has gone back in time would deliver such events at once. So it waits until each
 //! connector has checked its database again. Any other subscription waits only for a connector's first check, and while a
 //! connector reports a rewind, so one service's outage does not stop the others.
+//!
+//! A failover that loses only the last moment may not show in the offsets. So with `undone.events=skip`, a subscription whose
+//! server has restarted or changed waits for new checks too, but only briefly.
 
 use std::time::Duration;
 
@@ -17,6 +20,8 @@ use crate::status::{Lineage, State, Status};
 
 /// A streaming connector checks its database twice in this time.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for the connectors after a change of the server. It ends before a subscription counts as stalled.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The connectors of the subscription's process, with their names.
@@ -25,6 +30,22 @@ pub struct Senders {
     watched: Vec<(String, Status)>,
     /// The longest time for which one of their outboxes keeps its rows; `None` if there is no outbox.
     outbox_retention: Option<Duration>,
+    /// Whether one of them has `undone.events=skip`.
+    skips_undone: bool,
+}
+
+/// The facts that a subscription keeps from one session to the next.
+pub(super) struct History {
+    /// The time at which the subscription and the connectors started.
+    started: Instant,
+    /// The start time of the last session's server.
+    server: Option<String>,
+}
+
+impl History {
+    pub(super) fn new() -> Self {
+        Self { started: Instant::now(), server: None }
+    }
 }
 
 impl Senders {
@@ -36,6 +57,7 @@ impl Senders {
         }
         if config.delivery == Delivery::ExactlyOnce {
             config.status.lineage().watch();
+            self.skips_undone |= config.kafka.skips_undone && !config.capture.is_enabled();
             self.watched.push((name.to_owned(), config.status.clone()));
         }
     }
@@ -51,6 +73,15 @@ impl Senders {
         self.watched.iter().all(|(_, status)| matches!(status.snapshot().state, State::Streaming | State::Standby))
     }
 
+    pub(super) fn skips_undone(&self) -> bool {
+        self.skips_undone
+    }
+
+    /// A number that changes whenever one of them reports a rewind.
+    pub(super) fn rewinds(&self) -> u64 {
+        self.watched.iter().map(|(_, status)| status.lineage().rewinds()).sum()
+    }
+
     pub(super) fn require_no_rewind(&self) -> Result<()> {
         for (name, status) in &self.watched {
             if let Lineage::Rewound(advice) = status.lineage().get() {
@@ -61,20 +92,36 @@ impl Senders {
         Ok(())
     }
 
-    /// Returns once a session may deliver. `started` is the time at which the subscription and the connectors started.
-    pub(super) async fn until_checked(&self, database: &Database<'_>, client: &Client, started: Instant) -> Result<()> {
+    /// Returns once a session may deliver.
+    pub(super) async fn until_checked(
+        &self,
+        database: &Database<'_>,
+        client: &Client,
+        history: &mut History,
+    ) -> Result<()> {
         if self.watched.is_empty() {
             return Ok(());
         }
         let connected = Instant::now();
-        let rewound_at = has_gone_back(database, client).await?.then_some(connected);
+        let has_gone_back = has_gone_back(database, client).await?;
+        let server = match self.skips_undone {
+            true => database.value("SELECT to_json(pg_postmaster_start_time())").await.unwrap_or_default(),
+            false => None,
+        };
+        let has_other_server = history.server.is_some() && history.server != server;
+
         loop {
             self.require_no_rewind()?;
-            let is_starting = started.elapsed() < CHECK_TIMEOUT;
+            let is_starting = history.started.elapsed() < CHECK_TIMEOUT;
+            let needs_check = has_gone_back || has_other_server && connected.elapsed() < FAILOVER_TIMEOUT;
+            let rewound_at = needs_check.then_some(connected);
             let awaited =
                 self.watched.iter().find(|(_, status)| is_awaited(&status.lineage().get(), rewound_at, is_starting));
-            let Some((name, _)) = awaited else { return Ok(()) };
-            if connected.elapsed() > CHECK_TIMEOUT {
+            let Some((name, _)) = awaited else {
+                history.server = server;
+                return Ok(());
+            };
+            if has_gone_back && connected.elapsed() > CHECK_TIMEOUT {
                 return Err(SubscriptionError::Unavailable(format!(
                     "its offsets have gone back, as after a restore, and connector {name} cannot show that its own database \
                      still has the later events. Delivery resumes when that connector does. If that database was restored \

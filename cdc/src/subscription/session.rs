@@ -15,14 +15,19 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
+use super::findings::Findings;
 use super::position::{Log, Position};
 use super::repeats;
+use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{self, Positions, Store};
 use super::topics::{self, Topics};
+use crate::undone::UndoneError;
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of the check for the findings of a recovery whose connector is in another process.
+const FINDINGS_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest interval of the token's check. It is a quarter of the time since the last event.
 const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// An unchanged position is committed again before the cluster can expire it.
@@ -36,6 +41,8 @@ struct Session<'a> {
     status: &'a SubscriptionStatus,
     database: &'a Database<'a>,
     client: Client,
+    /// [`Senders::rewinds`](super::Senders::rewinds) at the start.
+    rewinds: u64,
     /// The stored positions, for the consumer group.
     offsets: Mutex<Vec<CommittedOffset>>,
     /// The report of a deleted topic. The other topics are still delivered.
@@ -44,17 +51,20 @@ struct Session<'a> {
     topics_changed: CancellationToken,
 }
 
-/// Delivers until something fails or changes. It can be dropped at any point. `started` is the time of the first session.
+/// Delivers until something fails or changes. It can be dropped at any point.
 pub(super) async fn run(
     config: &SubscriptionConfig,
     status: &SubscriptionStatus,
-    started: Instant,
+    history: &mut History,
 ) -> Result<Infallible> {
     status.update(|it| it.has_caught_up = false);
     config.senders.require_no_rewind()?;
     let database = &Database::open(config, config.auto_init).await?;
     let client = topics::connect(config).await?;
-    config.senders.until_checked(database, &client, started).await?;
+    config.senders.until_checked(database, &client, history).await?;
+    // A rewind that is reported from now on ends the session, even if a recovery follows at once.
+    let rewinds = config.senders.rewinds();
+    config.senders.require_no_rewind()?;
     // The logs are measured last, so that another process cannot have delivered past their ends.
     let (mut store, positions) = Store::open(database).await?;
     let admin = client.admin();
@@ -75,25 +85,28 @@ pub(super) async fn run(
     }
     let logs = topics.logs(&admin).await?;
     repeats::check_tables(database, &client, &logs).await?;
+    let findings = &read_findings(database, &client, &logs).await?;
     let stored = register(config, &client, &mut store, positions, logs).await?;
     for (log, _) in stored.iter().filter(|(log, position)| !position.is_of_other_topic(log)) {
         status.deletions.note_position(log);
     }
     let expired = stored.iter().filter(|(log, position)| position.next_offset < log.start);
     status.update(|it| it.expired_topics = expired.map(|(log, _)| log.topic.clone()).collect());
-    let delivery = Delivery::start(config, store, &client, stored).await?;
+    let delivery = Delivery::start(config, store, &client, stored, findings).await?;
+    status.update(|it| it.sessions += 1);
     let session = Session {
         config,
         status,
         database,
         client,
+        rewinds,
         offsets: Mutex::new(delivery.positions().map(committed).collect()),
         problem: deleted.first().map(|topic| topics::deletion(topic, &config.name)),
         topics_changed: CancellationToken::new(),
     };
     let Err(error) = tokio::select! {
         ended = session.deliver(delivery) => ended,
-        ended = session.watch_topics(&topics) => ended,
+        ended = session.watch_topics(&topics, findings) => ended,
         never = session.copy_offsets() => match never {},
     };
     // If the tables are gone, the group is the only record of what was delivered.
@@ -102,6 +115,19 @@ pub(super) async fn run(
         let _ = tokio::time::timeout(RECOVERY_TIME, session.client.commit_offsets(&group, offsets)).await;
     }
     Err(error)
+}
+
+/// Reads the findings of recoveries and restores, and applies the new ones.
+async fn read_findings(database: &Database<'_>, client: &Client, logs: &[Log]) -> Result<Findings> {
+    let findings = Findings::read(client, logs).await?;
+    if database.config.senders.skips_undone() && !findings.are_readable() {
+        return Err(SubscriptionError::Fatal(format!(
+            "{}, which lists the events that their sender has lost. Allow Read on it, or set undone.events=deliver",
+            UndoneError::Forbidden
+        )));
+    }
+    Box::pin(findings.apply(database, client, logs)).await?;
+    Ok(findings)
 }
 
 /// Copies the stored offsets to the group at a stop, so that a successor of the tables repeats nothing.
@@ -165,6 +191,9 @@ impl Session<'_> {
         let (mut room, mut delay) = (0, FULL_DELAY_MIN);
         while !self.topics_changed.is_cancelled() {
             self.config.senders.require_no_rewind()?;
+            if self.config.senders.rewinds() != self.rewinds {
+                break;
+            }
             let types = self.status.event_types();
             if types.at_limit(self.config.pending_max).is_some() {
                 delivery.rest();
@@ -220,13 +249,19 @@ impl Session<'_> {
     }
 
     /// This also notices an unreachable cluster, which the consumer retries without an error.
-    async fn watch_topics(&self, topics: &Topics) -> Result<Infallible> {
-        let mut interval = CHECK_INTERVAL;
+    async fn watch_topics(&self, topics: &Topics, findings: &Findings) -> Result<Infallible> {
+        let (mut interval, mut findings_checked) = (CHECK_INTERVAL, Instant::now());
         loop {
             sleep(interval).await;
             let started = Instant::now();
             if topics.have_changed(&self.client.admin()).await? {
                 self.topics_changed.cancel();
+            }
+            if findings_checked.elapsed() >= FINDINGS_INTERVAL {
+                if findings.have_changed(&self.client).await? {
+                    self.topics_changed.cancel();
+                }
+                findings_checked = Instant::now();
             }
             // A large cluster is listed less often.
             interval = (started.elapsed() * 50).clamp(CHECK_INTERVAL, CHECK_INTERVAL * 10);

@@ -52,6 +52,8 @@ pub struct SubscriptionSnapshot {
     pub delivered: u64,
     /// The records skipped because their events had been delivered.
     pub duplicates: u64,
+    /// The sessions that have begun to deliver. Each may first have changed the tables.
+    pub sessions: u64,
     /// The named topics that do not exist.
     pub missing_topics: Vec<String>,
     /// The topics whose next records have been deleted.
@@ -93,6 +95,11 @@ impl SubscriptionStatus {
     pub fn stand_by(&self) {
         self.set(SubscriptionState::Standby, None);
         self.update(|status| (status.queue, status.types) = Default::default());
+    }
+
+    /// Removes the report of handled undone events, which [`dismiss_handled`](super::dismiss_handled) has ended.
+    pub fn clear_handled_undone(&self) {
+        self.update(|status| status.queue.iter_mut().for_each(|queue| queue.handled_undone = None));
     }
 
     /// Sets the number of offsets that wait in its topics.

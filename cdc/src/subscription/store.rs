@@ -110,7 +110,8 @@ impl<'a> Store<'a> {
     /// reading the records again before their ids expire.
     pub(super) async fn checkpoint_before(&self, position: &Position) -> Result<Option<Checkpoint>> {
         let query = format!(
-            "SELECT to_json(c) FROM {} c WHERE topic = {} AND partition = {} AND last_offset < {}
+            "SELECT to_jsonb(c) || jsonb_build_object('stored_ms', (1000 * extract(epoch FROM stored_at))::bigint)
+             FROM {} c WHERE topic = {} AND partition = {} AND last_offset < {}
              AND stored_at > now() - make_interval(secs => {}) ORDER BY last_offset DESC LIMIT 1",
             self.database.name("_checkpoints"),
             literal(&position.topic),

@@ -10,6 +10,7 @@ use tracing::Instrument;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::{maintenance, session};
 use crate::backoff::Backoff;
@@ -81,10 +82,10 @@ async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, 
 
 async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> SubscriptionError {
     let mut backoff = Backoff::default();
-    let first_started = Instant::now();
+    let mut history = History::new();
     loop {
         let started = Instant::now();
-        let Err(mut error) = session::run(config, status, first_started).await;
+        let Err(mut error) = session::run(config, status, &mut history).await;
         // The start's checks explain a dropped table or a revoked privilege better than the failed statement.
         if let SubscriptionError::Fatal(_) = error
             && let Err(cause @ SubscriptionError::Fatal(_)) = Database::open(config, false).await

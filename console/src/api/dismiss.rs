@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use pillion_broker::internal::losses;
+use pillion_cdc::internal::subscription::dismiss_handled;
 use pillion_cdc::internal::{accepted_gap, dismiss_gap};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use super::error::ApiError;
 use super::{Api, Command};
 use crate::memory::Reservation;
 use crate::problems;
+use crate::watched::WatchedSubscription;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Dismissal {
@@ -30,12 +32,21 @@ pub(super) async fn dismiss(
     let listed = memory.run_blocking(move || problems::list(&watched, Instant::now())).await?;
     let loss = listed.into_iter().find(|it| it.loss_id.as_ref() == Some(&id) && problems::may_see(&api.watched, it));
     let loss = loss.ok_or_else(|| ApiError::missing("no loss has this id; `pillion status` shows the current ones"))?;
+    let has_handled_undone = |subscription: &WatchedSubscription| {
+        let handled = subscription.status.snapshot().queue.and_then(|queue| queue.handled_undone);
+        handled.is_some_and(|events| events.dismissal_id == id)
+    };
     let mut connectors = api.watched.connectors().into_iter();
     if let Some(connector) = connectors.find(|it| accepted_gap(&it.status).is_some_and(|gap| gap.id == id)) {
         if !dismiss_gap(&connector.status, &id).await {
             let reason = "the connector stores a dismissal with its progress; try again when it publishes";
             return Err(ApiError::new(StatusCode::CONFLICT, reason));
         }
+    } else if let Some(subscription) = api.watched.subscriptions().into_iter().find(has_handled_undone) {
+        if !dismiss_handled(&subscription.config, &id).await.map_err(|error| ApiError::upstream(&error))? {
+            return Err(ApiError::missing("further events have been listed; `pillion status` shows their id"));
+        }
+        subscription.status.clear_handled_undone();
     } else if let Some(directory) = api.watched.broker().as_ref().and_then(losses::directory) {
         memory
             .run_blocking(move || losses::dismiss(&directory, &id))

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pillion_cdc::internal::{
-    Flow, Gap, MovedKeys, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, moved_keys, prune_error,
-    unknown_converters, unreadable_contexts,
+    Flow, Gap, GapCause, MovedKeys, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, moved_keys,
+    prune_error, unknown_converters, unreadable_contexts,
 };
 use pillion_cdc::{Snapshot, StaleState, Staleness, State, TableSnapshot, TableSnapshotState};
 
@@ -121,9 +121,14 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
     }
     if let Some(gap @ Gap { id, time_ms, .. }) = &facts.gap {
         let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), gap.descriptions().join("; later, "));
+        let is_of_recovery = gap.causes.iter().all(|cause| matches!(cause, GapCause::Recovery(_)));
         let mut gap = codes::GAP_ACCEPTED.of(subject, detail);
         if facts.captures_tables {
             gap = gap.with_fix("Remove any flag, and run `pillion cdc audit --repair`.");
+        } else if is_of_recovery {
+            gap = gap.with_fix(subject.complete(
+                "Check the effects of the events that it names. `pillion outbox audit` shows whether any row is unpublished.",
+            ));
         }
         problems.push(gap.until_dismissed(id));
     }

@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use pillion_broker::internal::losses::record_expired;
 use pillion_broker::internal::{DeletedTopic, deleted_topics};
-use pillion_cdc::internal::subscription::{Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState};
+use pillion_cdc::internal::subscription::{
+    Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState, UndoneEvents,
+};
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
@@ -63,6 +65,9 @@ pub(super) fn check(
 ) -> Vec<Problem> {
     let mut seen = status.snapshot();
     seen.error = seen.error.map(|error| watched.shown_error(&error));
+    if let Some(queue) = seen.queue.as_mut().filter(|_| !watched.permits(Role::Administrator)) {
+        [&mut queue.held, &mut queue.handled_undone].into_iter().flatten().for_each(|events| events.examples.clear());
+    }
     let blocker =
         if watched.permits(Role::Administrator) { seen.queue.as_ref().and_then(Queue::blocker) } else { None };
     let since_advance = seen.advanced_at.map(|time| now.duration_since(time));
@@ -129,6 +134,7 @@ pub(super) fn problems(
     if queue.is_outdated {
         problems.push(codes::FUNCTIONS_OUTDATED.of(subject, "with them, workers cannot request event types"));
     }
+    problems.extend(undone(subject, queue));
     if let Some(holder) = &queue.holder {
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));
     }
@@ -144,4 +150,17 @@ pub(super) fn problems(
         None => problems.push(unhandled().critical_if(false).after(WORKER_TIME, seq)),
     }
     problems
+}
+
+fn undone(subject: &Subject, queue: &Queue) -> impl Iterator<Item = Problem> {
+    let detail = |UndoneEvents { count, examples, table, .. }: &UndoneEvents| match examples.is_empty() {
+        true => format!("table {table} lists {count} of them"),
+        false => format!("table {table} lists {count} of them, such as {}", examples.join(", ")),
+    };
+    let held = queue.held.as_ref().map(|events| codes::UNDONE_EVENTS_HELD.of(subject, detail(events)));
+    let handled = queue
+        .handled_undone
+        .as_ref()
+        .map(|events| codes::UNDONE_EVENTS_HANDLED.of(subject, detail(events)).until_dismissed(&events.dismissal_id));
+    held.into_iter().chain(handled)
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{Affected, Selection, discard, queue, retry};
+use pillion_cdc::internal::subscription::{Affected, Selection, discard, discard_held, queue, release_held, retry};
 use pillion_console::internal::problems::commands;
 use serde_json::json;
 
@@ -55,12 +55,12 @@ pub(super) struct Discard {
     #[command(flatten)]
     events: EventFlags,
     /// Also discard the later events of the key
-    #[arg(long, conflicts_with_all = ["seq", "all"])]
+    #[arg(long, conflicts_with_all = ["seq", "all", "held"])]
     with_backlog: bool,
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("selection").required(true).args(["seq", "key", "all"])))]
+#[command(group(ArgGroup::new("selection").required(true).args(["seq", "key", "all", "held"])))]
 struct EventFlags {
     /// Subscription name
     name: String,
@@ -73,6 +73,9 @@ struct EventFlags {
     /// All failing events
     #[arg(long)]
     all: bool,
+    /// The events that are held because `pillion restore --at` has removed them from their topics
+    #[arg(long)]
+    held: bool,
     #[command(flatten)]
     common: CommonFlags,
 }
@@ -122,6 +125,9 @@ impl Failing {
 impl Retry {
     pub(super) async fn execute(self) -> Result<()> {
         let Self { events } = self;
+        if events.held {
+            return events.report_held("released", release_held(&events.common.one(&events.name)?).await?);
+        }
         events.report("retried", retry(&events.common.one(&events.name)?, &events.selection(false), LISTED_MAX).await?)
     }
 }
@@ -129,6 +135,9 @@ impl Retry {
 impl Discard {
     pub(super) async fn execute(self) -> Result<()> {
         let Self { events, with_backlog } = self;
+        if events.held {
+            return events.report_held("discarded", discard_held(&events.common.one(&events.name)?).await?);
+        }
         events.report(
             "discarded",
             discard(&events.common.one(&events.name)?, &events.selection(with_backlog), LISTED_MAX).await?,
@@ -143,6 +152,14 @@ impl EventFlags {
             Some(key) => Selection::Key(key),
             None if self.all => Selection::Failing,
             None => Selection::Events(self.seq.clone()),
+        }
+    }
+
+    fn report_held(&self, verb: &str, count: u64) -> Result<()> {
+        let mut stdout = std::io::stdout().lock();
+        match self.common.json {
+            true => Ok(write_json(&mut stdout, &json!({ "count": count, "events": [] }))?),
+            false => Ok(writeln!(stdout, "{verb} {}", counted(count, "held event"))?),
         }
     }
 

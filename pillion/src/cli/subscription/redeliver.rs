@@ -18,7 +18,7 @@ use crate::cli::text::{Table, counted, escaped, instant, time_or_age, write_json
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("choice").required(true).multiple(true)
-        .args(["ids", "keys", "types", "topics", "since", "until", "ignored", "discarded", "all"])),
+        .args(["ids", "keys", "types", "topics", "since", "until", "ignored", "discarded", "undone", "all"])),
     after_help = "\
 Examples:
   pillion subscription redeliver billing --id 4bf92f35-77b3-4da6-a3ce-929d0e0e4736
@@ -57,8 +57,11 @@ pub(super) struct Redeliver {
     /// Only the events that were discarded; with --ignored, both kinds
     #[arg(long)]
     discarded: bool,
+    /// Only the events that their sender has lost in a failover or a restore; other choices omit those
+    #[arg(long, conflicts_with_all = ["ignored", "discarded"])]
+    undone: bool,
     /// All events that the topics still have
-    #[arg(long, conflicts_with_all = ["ids", "keys", "types", "topics", "since", "until", "ignored", "discarded"])]
+    #[arg(long, conflicts_with_all = ["ids", "keys", "types", "topics", "since", "until", "ignored", "discarded", "undone"])]
     all: bool,
     /// Only count the events
     #[arg(long, conflicts_with = "yes")]
@@ -140,6 +143,7 @@ impl Redeliver {
             until_ms: self.until,
             is_ignored: self.ignored,
             is_discarded: self.discarded,
+            is_undone: self.undone,
             ..Choice::default()
         }
     }
