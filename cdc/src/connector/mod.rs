@@ -13,6 +13,7 @@
 //! ([`stream`]), and when a record cannot be delivered the publisher is dropped with everything it has queued and
 //! the stream starts over: no later record overtakes an earlier one of its partition for good.
 
+mod added_tables;
 mod error;
 mod former_owner;
 pub(crate) mod recovery;

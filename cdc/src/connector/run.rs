@@ -5,6 +5,7 @@ use std::time::Duration;
 use pillion_trace_context::causes;
 use tokio_util::sync::CancellationToken;
 
+use super::added_tables;
 use super::error::{ConnectorError, Ended};
 use super::former_owner::{self, StreamPlace};
 use super::refusals::Refusals;
@@ -146,6 +147,14 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         if let Some(row_lsn) = self.config.slot_start_lsn.filter(|_| is_first && self.published_to.is_none()) {
             publisher.close().await;
             return self.find_former_row(session, &server, row_lsn).await;
+        }
+        // A poller finds the rows of an added table by itself.
+        if database.is_none()
+            && let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.config)).await
+        {
+            session.close().await;
+            publisher.close().await;
+            return self.session_ended(ReplicationError::Lost(error.into())).await.map(|()| true);
         }
         let published_to = self.published_to.filter(|_| is_first);
         let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);

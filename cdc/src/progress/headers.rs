@@ -163,6 +163,12 @@ impl ProgressHeaders {
         self.gap.request_commit();
     }
 
+    /// A table that was added to the connector or to its publication has rows that it will not publish.
+    pub(crate) fn added_table_had_rows(&self, cause: String) {
+        self.gap.accept(cause);
+        self.gap.request_commit();
+    }
+
     /// A snapshot cannot publish all the rows that preceded the slot.
     pub(crate) fn snapshot_missed_rows(&self, cause: String) {
         self.gap.accept(cause);
@@ -243,12 +249,6 @@ impl ProgressHeaders {
     /// A flag has let polling start although the progress record is missing or cannot be trusted.
     pub(crate) fn polling_accepted_doubt(&self, cause: String) {
         self.gap.accept(cause);
-    }
-
-    /// A table that was added to the connector has rows that no poll will read.
-    pub(crate) fn polled_table_had_rows(&self, cause: String) {
-        self.gap.accept(cause);
-        self.gap.request_commit();
     }
 }
 

@@ -211,6 +211,7 @@ const ORDERS: &[Order] = &[
             "recovery",
             "run",
             "stream",
+            "added_tables",
             "start",
             "former_owner",
             "renaming",

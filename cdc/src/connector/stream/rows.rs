@@ -15,8 +15,10 @@ use super::tables::{Table, TableState, Tables, shared_prefix, unknown_table};
 use super::writer::Writer;
 use crate::catalog::Membership;
 use crate::config::OnError;
+use crate::connector::added_tables;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;
+use crate::postgres::ControlError;
 use crate::postgres::Lsn;
 use crate::postgres::pgoutput::{Cell, Message, Operation};
 use crate::progress::SourceName;
@@ -87,16 +89,17 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     /// Finds out whether a table is the outbox's, unless that is known.
     async fn classify(&mut self, relation_id: u32) -> Result<(), Ended> {
         if let Some(candidate) = self.tables.candidate(relation_id, self.reader.transaction_id()) {
+            let (config, name) = (self.via.config, candidate.name.clone());
             let membership = self.reader.classify(candidate).await?;
             if membership == Membership::Outbox {
-                let completing = self.tables.complete(relation_id, self.reader.transaction_id(), self.via);
-                let completed = tokio::time::timeout(CATALOG_TIMEOUT, Box::pin(completing)).await;
-                completed
-                    .map_err(|late| ReplicationError::Lost(late.into()))
-                    .and_then(|it| it.map_err(of_control))
-                    .map_err(Ended::Session)?;
+                from_catalog(self.tables.complete(relation_id, self.reader.transaction_id(), self.via)).await?;
             }
-            self.tables.classify(relation_id, membership, self.via.config.kafka.schedule.table.as_ref());
+            // An earlier session has reported a transaction that the slot repeats.
+            if self.tables.classify(relation_id, membership, config.kafka.schedule.table.as_ref())
+                && !self.is_repeated()
+            {
+                from_catalog(added_tables::report_skipped_rows(config, relation_id, &name)).await?;
+            }
         }
         Ok(())
     }
@@ -315,4 +318,13 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
 /// Whether its topic's settings are worth a look before it is sent.
 pub(in crate::connector) fn may_be_refused(event: &OutboxEvent) -> bool {
     event.key.is_none() || event.size() > SMALL_EVENT_BYTES
+}
+
+/// Runs a query of the catalogs, whose failure ends the session.
+async fn from_catalog(query: impl Future<Output = Result<(), ControlError>>) -> Result<(), Ended> {
+    let outcome = tokio::time::timeout(CATALOG_TIMEOUT, Box::pin(query)).await;
+    outcome
+        .map_err(|late| ReplicationError::Lost(late.into()))
+        .and_then(|it| it.map_err(of_control))
+        .map_err(Ended::Session)
 }

@@ -141,13 +141,16 @@ impl Tables {
         Ok(())
     }
 
-    /// `schedule` is the connector's table of scheduled events.
-    pub(super) fn classify(&mut self, id: u32, membership: Membership, schedule: Option<&TableName>) {
-        let Some(table) = self.by_id.get_mut(&id) else { return };
+    /// Returns whether the table looks like an outbox, but is skipped. `schedule` is the connector's table of scheduled events.
+    pub(super) fn classify(&mut self, id: u32, membership: Membership, schedule: Option<&TableName>) -> bool {
+        let Some(table) = self.by_id.get_mut(&id) else { return false };
         table.state = TableState::Classified(membership);
-        if membership == Membership::Other && table.layout.is_ok() && !is_meant_to_be_ignored(&table.name, schedule) {
+        let is_skipped_outbox =
+            membership == Membership::Other && table.layout.is_ok() && !is_meant_to_be_ignored(&table.name, schedule);
+        if is_skipped_outbox {
             tracing::warn!(table = %table.name, "the publication covers a table that is not in table.include.list; its rows are ignored");
         }
+        is_skipped_outbox
     }
 
     /// A change that is not an insert: nothing for a DELETE, which is how an outbox is emptied; for others what

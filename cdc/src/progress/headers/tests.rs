@@ -68,7 +68,7 @@ fn events_that_lose_rows_record_a_gap_and_some_make_an_idle_connector_store_it()
         (|headers| headers.polling_accepted_doubt("cause".to_owned()), false),
         (|headers| headers.published_table_late("cause".to_owned()), true),
         (|headers| headers.joined_table_had_rows("cause".to_owned(), 1), true),
-        (|headers| headers.polled_table_had_rows("cause".to_owned()), true),
+        (|headers| headers.added_table_had_rows("cause".to_owned()), true),
     ];
     for (index, (event, needs_commit)) in events.into_iter().enumerate() {
         let headers = started();

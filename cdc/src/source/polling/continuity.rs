@@ -237,7 +237,7 @@ impl Poller {
             let query = format!("SELECT FROM {} WHERE {passed} LIMIT 1", table.quoted());
             if !ask(self.control.client(), &query).await?.is_empty() {
                 let cause = format!("{} already had rows when it was added to the connector", table.catalog.name());
-                self.options.status.progress().polled_table_had_rows(cause);
+                self.options.status.progress().added_table_had_rows(cause);
             }
         }
         Ok(())
