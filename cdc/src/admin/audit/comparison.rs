@@ -65,7 +65,6 @@ impl Comparison<'_> {
                 is_in_scope |= !row.2.has(Flags::OUT_OF_SCOPE);
                 self.compare(row, &mut events, &mut letters)?;
             }
-            // A replayed dead letter has one record in each topic, which is not a repetition.
             if is_in_scope && events.unclaimed > 0 {
                 self.report.add_repeated(&key.id, self.topics.name(key.topic), events.count);
             }

@@ -135,7 +135,10 @@ impl Reader<'_> {
             read => read.map_err(AuditError::cluster)?,
         };
         for (id, record) in self.letters.drain(..) {
-            self.records.push(Record { is_open: states.get(id) == LetterState::Open, ..record })?;
+            // A replay has written the row again, so its event must be in a topic, or have another letter.
+            if states.get(id) != LetterState::Replayed {
+                self.records.push(Record { is_open: states.get(id) == LetterState::Open, ..record })?;
+            }
         }
         Ok(())
     }
