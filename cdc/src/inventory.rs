@@ -19,13 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A slot that has decoded nothing may never have had a connector, so its time of inactivity does not suggest a restart.
 const DATABASE: &str = "SELECT pg_postmaster_start_time() - 'epoch' || current_database() AS identity,
     pg_is_in_recovery() AS is_standby, ARRAY(SELECT to_json(slot) FROM (
-        SELECT slot_name AS name, active AS is_active, safe_wal_size AS spare_bytes,
+        SELECT slot_name AS name, nullif(database, current_database()) AS other_database, active AS is_active, safe_wal_size AS spare_bytes,
             greatest(CASE WHEN wal_status = 'lost' THEN NULL WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
                 ELSE pg_current_wal_lsn() END - restart_lsn, 0)::int8 AS retained_bytes,
             (SELECT extract(epoch FROM now() - (to_jsonb(s)->>'inactive_since')::timestamptz)::int8
                 FROM pg_stat_replication_slots t WHERE t.slot_name = s.slot_name AND total_txns > 0) AS idle_seconds
-        FROM pg_replication_slots s WHERE database = current_database() AND plugin = 'pgoutput' AND NOT temporary
-        ORDER BY 1 LIMIT 1000) slot) AS slots";
+        FROM pg_replication_slots s WHERE plugin = 'pgoutput' AND NOT temporary
+        ORDER BY 2 NULLS FIRST, 1 LIMIT 1000) slot) AS slots";
 
 /// The privileges of PUBLIC and of the roles that PostgREST platforms give to web clients, unless row security voids them.
 const GRANTS: &str = "SELECT DISTINCT jsonb_build_object('table', format('%I.%I', n.nspname, c.relname),
@@ -55,6 +55,8 @@ pub struct Inventory {
     pub is_standby: bool,
     /// The slots that use `pgoutput`.
     pub slots: Vec<Slot>,
+    /// The same slots of the server's other databases.
+    pub other_slots: Vec<Slot>,
     /// The tables of received and scheduled events; empty on a standby.
     pub tables: Vec<Table>,
     /// The privileges of anonymous roles on any table.
@@ -83,10 +85,12 @@ impl Grant {
 }
 
 /// A replication slot.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub struct Slot {
     /// Its name.
     pub name: String,
+    /// Its database, unless that is the one which was queried.
+    pub other_database: Option<String>,
     /// Whether a process streams from it.
     pub is_active: bool,
     /// The WAL that it retains.
@@ -188,7 +192,8 @@ pub async fn inspect_selected(url: &PostgresUrl) -> Option<Inventory> {
 
 async fn read(url: String, host: PostgresUrl) -> Option<Inventory> {
     let control = Control::connect(&host).await.ok()?;
-    let database: Inventory = rows(&control, &format!("SELECT to_json(d) FROM ({DATABASE}) d")).await?.pop()?;
+    let mut database: Inventory = rows(&control, &format!("SELECT to_json(d) FROM ({DATABASE}) d")).await?.pop()?;
+    database.other_slots = database.slots.extract_if(.., |slot| slot.other_database.is_some()).collect();
     // The statistics show whether a subscription ever ran, even to a role that may not read its tables.
     let query = format!(
         "SELECT json_build_object('schema', nspname, 'name', c.relname,

@@ -1,6 +1,6 @@
 //! Hazards to a database: retained WAL, exposed tables, and slots and tables that nothing serves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pillion_cdc::internal::backup::{is_copy_of, is_streaming, uses_slot};
@@ -78,7 +78,32 @@ impl DatabaseUsers<'_> {
             problems.extend(self.exposed(database));
             problems.extend(self.published_twice(database));
         }
+        for database in self.unconfigured(databases) {
+            problems.extend(database.slots.iter().filter_map(|slot| self.abandoned(&database, slot)));
+        }
         problems
+    }
+
+    /// The other databases of the same servers, with the slots that no part accounts for. A service that has left the
+    /// configuration may still be writing to one of them.
+    fn unconfigured(&self, databases: &[Inventory]) -> Vec<Inventory> {
+        let is_known = |slot: &Slot| {
+            let is_own = |config: &ConnectorConfig| config.slot == slot.name || is_copy_of(&config.slot, &slot.name);
+            self.connectors.iter().any(|(_, config)| is_own(config))
+                || databases.iter().flat_map(|database| &database.slots).any(|known| known.name == slot.name)
+        };
+        let mut found = BTreeMap::<String, Inventory>::new();
+        for database in databases.iter().filter(|database| !database.is_standby) {
+            let server = database.address.rsplit_once('/').map_or("", |(server, _)| server);
+            for slot in database.other_slots.iter().filter(|slot| !is_known(slot)) {
+                if found.values().flat_map(|other| &other.slots).all(|listed| listed.name != slot.name) {
+                    let address = format!("{server}/{}", slot.other_database.as_deref().unwrap_or_default());
+                    let other = found.entry(address.clone()).or_insert(Inventory { address, ..Inventory::default() });
+                    other.slots.push(slot.clone());
+                }
+            }
+        }
+        found.into_values().collect()
     }
 
     /// A problem for each connector that repeats the events of an earlier one. Their URLs may differ.
