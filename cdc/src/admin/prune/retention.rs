@@ -10,7 +10,7 @@ use pillion_client::{AclOperation, Client, ConfigResource};
 use pillion_trace_context::causes;
 
 use super::holds::{HoldError, Holds};
-use super::{PruneOptions, Pruned, prepare, prune_tables};
+use super::{PruneOptions, Pruned, ROW_TIME, prepare, prune_tables};
 use crate::admin::coverage::Coverage;
 use crate::admin::letters::{self, LetterError, access};
 use crate::admin::outbox_only::shared_outboxes;
@@ -82,6 +82,9 @@ pub async fn prune_expired(
 /// cannot be read, it fails if the user has named one and does not force it. Otherwise it continues with a note, and keeps
 /// the rows that a letter could not replace.
 ///
+/// `backup_ms` is the time of the newest backup, if the broker takes backups. A row's age counts from that time, because a
+/// restore needs the later rows.
+///
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_on_request(
@@ -90,10 +93,16 @@ pub async fn prune_on_request(
     options: &PruneOptions,
     has_cluster: bool,
     is_forced: bool,
+    backup_ms: Option<i64>,
 ) -> Result<PruneReport, String> {
     let (control, mut rule) = prepare(config, options).await.map_err(text)?;
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
+    if let Some(backup_ms) = backup_ms {
+        let limit_ms = backup_ms.saturating_sub_unsigned(options.older_than.as_millis() as u64).max(0);
+        let reason = "the newest backup may lack their events. Run `pillion backup now`, which reports any error";
+        holds.add(&format!("{ROW_TIME} < to_timestamp({limit_ms} / 1000.0)"), reason.to_owned()).await.map_err(text)?;
+    }
     let mut notes = Vec::new();
     for reader in [config].into_iter().chain(others.iter().copied()) {
         holds.add_recreated_slot(&reader.slot).await.map_err(text)?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use pillion_backup::{Selection, Store, histories};
 use pillion_cdc::internal::prune_on_request;
 use pillion_cdc::outbox::{self, PruneOptions, Pruned};
 use serde_json::{Value, json};
@@ -12,8 +13,9 @@ use serde_json::{Value, json};
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
+use crate::cli::status::condition;
 use crate::cli::text::escaped;
-use crate::signals;
+use crate::{config, signals};
 
 /// Delete old rows that have been published, or drop their partitions
 #[derive(Debug, Args)]
@@ -26,9 +28,10 @@ Examples:
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
 is deleted while the connector lags, or while configured brokers cannot be read. The rows of open
 or expired dead letters and of a recorded gap are kept, and so are those that another slot or
-polling connector has not reached. Unlike outbox.retention.ms, this also deletes rows that the
-connector skipped or never received, so run `pillion outbox audit` first. A row's age comes from
-table.field.event.timestamp, the column created_at, or its commit time (track_commit_timestamp).
+polling connector has not reached. With backups, ages count from the newest backup. Unlike
+outbox.retention.ms, this also deletes rows that the connector skipped or never received, so run
+`pillion outbox audit` first. A row's age comes from table.field.event.timestamp, the column
+created_at, or its commit time (track_commit_timestamp).
 
 If a table is partitioned by that column, old partitions are dropped and upcoming ones are
 created, which needs the table's owner. Otherwise SELECT and DELETE are enough.")]
@@ -44,7 +47,7 @@ pub(super) struct Prune {
     /// Only report what would be deleted once the connector has caught up
     #[arg(long)]
     dry_run: bool,
-    /// Delete rows even if the brokers cannot be read, or dead letters have expired
+    /// Delete rows even if the brokers cannot be read, dead letters have expired, or no backup has their events
     #[arg(long)]
     force: bool,
     /// Approximate number of rows to delete in one transaction
@@ -102,7 +105,8 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         let database = one.config.postgres.to_string();
         let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
         let others = Vec::from_iter(others.map(|it| &it.config));
-        let pruned = prune_on_request(&one.config, &others, options, has_cluster, flags.force).await;
+        let backup_ms = if flags.force { None } else { newest_backup_ms(&flags.connectors, one).await? };
+        let pruned = prune_on_request(&one.config, &others, options, has_cluster, flags.force, backup_ms).await;
         let report = match pruned.map_err(anyhow::Error::msg) {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
             pruned => pruned?,
@@ -119,6 +123,29 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         }
     }
     Ok(())
+}
+
+/// The time of the newest backup, which is 0 before the first. `None` if no backups are configured.
+async fn newest_backup_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Option<i64>> {
+    let layers = flags.layers(|_| {});
+    if layers.value(config::BACKUP_URL).is_none_or(|url| url.trim().is_empty()) {
+        return Ok(None);
+    }
+    // The running process knows its own backups, and this command may lack the destination's credentials.
+    if let Some(time_ms) = condition::newest_backup_ms(&flags.process(), &one.config).await {
+        return Ok(Some(time_ms));
+    }
+    let listed = async {
+        let Some(store) = Store::open(&config::backup_access(layers)?.0)? else { return Ok(None) };
+        let all = histories(&store).await?;
+        if all.iter().all(|history| history.backups.is_empty()) {
+            return Ok(Some(0));
+        }
+        anyhow::Ok(Some(Selection::default().find(&store, &all)?.1.time_ms))
+    };
+    listed.await.context(
+        "nothing is deleted without a check that the newest backup has those events. Make the backups readable, or pass --force",
+    )
 }
 
 fn document(of: &Chosen, pruned: &Pruned, is_dry: bool) -> Value {
