@@ -214,7 +214,7 @@ pub async fn record_restore(connectors: &[&ConnectorConfig], is_chosen_time: boo
 
 #[cfg(test)]
 mod tests {
-    use pillion_client::TimestampType;
+    use pillion_wire::records::TimestampType;
 
     use super::*;
 

@@ -78,7 +78,7 @@ pub(super) async fn report_skipped_rows(
               and not exists (select from pg_publication other where other.oid <> p.oid
                   and starts_with(obj_description(other.oid, 'pg_publication'), 'pillion: slot ' || slot_name || ' made at ')))";
     let control = Control::connect(&config.postgres).await?;
-    if control.client().query_opt(query, &[&config.publication, &oid, &config.slot]).await?.is_some() {
+    if control.client().query_opt(query, &[&config.publication, &oid.to_string(), &config.slot]).await?.is_some() {
         config.status.progress().added_table_had_rows(format!(
             "the connector skipped rows of table {table}, which is in its publication but not in table.include.list. \
              Restart pillion with that table in the list, or remove the table from the publication"

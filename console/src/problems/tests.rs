@@ -106,7 +106,16 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
     let timers = |change: fn(&mut ScheduleStatus, u64)| {
         changes(|second| {
             let (table, (released, failed, failures, overdue, error)) = ("t".parse().unwrap(), Default::default());
-            let mut status = ScheduleStatus { table, released, waiting: 9, failed, failures, overdue, error };
+            let mut status = ScheduleStatus {
+                awaited_connector: None,
+                table,
+                released,
+                waiting: 9,
+                failed,
+                failures,
+                overdue,
+                error,
+            };
             change(&mut status, second);
             timers::problems(&subject(), &status, None)
         })

@@ -409,6 +409,11 @@ impl<'a> Holds<'a> {
         Ok(())
     }
 
+    /// The name that the connector's progress has if it polls.
+    pub(super) async fn polled_source(&self) -> Result<SourceName, HoldError> {
+        Ok(SourceName { system_id: identity::identify(self.control).await?.system_id, slot: self.config.slot.clone() })
+    }
+
     pub(super) async fn add_poller(&mut self, published: &str, slot: &str, fix: &str) -> Result<(), PruneError> {
         self.add(published, format!("the polling connector {slot} has not published them. {fix}")).await
     }

@@ -142,7 +142,11 @@ async fn add_visible_letters(
 ) -> Result<(), HoldError> {
     holds.add_letters(client, config).await?;
     let topics = client.admin().list_topics().await.map_err(LetterError::from)?;
-    let is_own = |topic: &str| topic == config.dead_letter_topic || system_id_of(topic, &config.slot).is_some();
+    // A polled server that refuses to report its system id has a name that `system_id_of` does not recognize.
+    let polled = config.kafka.progress_topic(&holds.polled_source().await?);
+    let is_own = |topic: &str| {
+        topic == config.dead_letter_topic || topic == polled || system_id_of(topic, &config.slot).is_some()
+    };
     if config.delivery == Delivery::ExactlyOnce && !topics.iter().any(|topic| is_own(&topic.name)) {
         let cause = "the cluster shows no topic of this connector. Check bootstrap.servers and delivery. With ACLs, the \
                      user needs Read on the progress topic";

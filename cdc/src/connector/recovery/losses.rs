@@ -146,6 +146,13 @@ impl Losses {
         self.unclear.clone().map(Doubt::UnclearLosses)
     }
 
+    /// Whether a doubt only says that the database was restored. Once a person has confirmed that, and all of the restore's
+    /// events are listed, nothing remains to be reported.
+    pub(super) fn explains(&self, doubt: &Doubt) -> bool {
+        let is_of_restore = matches!(doubt, Doubt::Rewound | Doubt::MissingWitness(..) | Doubt::Moved(..));
+        is_of_restore && self.count > 0 && self.unclear.is_none()
+    }
+
     pub(super) fn records(&self) -> &[Records] {
         &self.records
     }

@@ -256,12 +256,14 @@ impl<'a> Attempt<'a> {
         if anchor.lacks_rows {
             comparison.plan.risks.push(EVENTS_WITHOUT_ROWS.to_owned());
         }
-        let Plan { cause, doubts, missing_rows, .. } = &comparison.plan;
+        let mut open = comparison.plan.clone();
+        open.doubts.retain(|doubt| !losses.is_some_and(|losses| losses.explains(doubt)));
+        let Plan { cause, doubts, missing_rows, .. } = &open;
         let was_streamed = |table: &Table| {
             table.catalog.members.len() == 1 && anchor.current.witnesses.contains_key(&table.name().to_string())
         };
         let have_rejoined = diagnosis.assessment.has_changed_publication && outbox.tables.iter().all(was_streamed);
-        let cautions = comparison.plan.cautions();
+        let cautions = open.cautions();
         status.progress().recovering(Recovering {
             anchor,
             report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),

@@ -57,6 +57,15 @@ fn a_slot_is_not_abandoned_while_another_process_uses_it_or_restarts() {
 }
 
 #[test]
+fn a_slot_is_abandoned_in_a_database_that_has_left_the_configuration() {
+    let other = |name| Slot { other_database: Some("billing".into()), idle_seconds: Some(600), ..slot(name, 1) };
+    let used = Slot { is_active: true, ..other("pillion_staging") };
+    let other_slots = vec![other("pillion_billing"), other("debezium"), used];
+    let databases = [Inventory { other_slots, ..primary([slot("pillion", 1)]) }];
+    assert_eq!(found(&[], Vec::new(), &databases), "warning slot-abandoned slot pillion_billing");
+}
+
+#[test]
 fn a_connector_abandons_its_slot_by_polling_and_its_copy_by_taking_no_backups() {
     let polling = [("source.mode", "polling"), ("slot.name", "own")];
     assert_eq!(found(&polling, Vec::new(), &[primary([slot("own", 2000)])]), "warning slot-abandoned slot own later");
