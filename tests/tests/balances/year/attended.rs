@@ -60,7 +60,6 @@ pub(super) async fn lose_volume_without_backups(year: &mut Year) -> Result<()> {
     }
     for service in &mut year.services {
         service.lose_topic()?;
-        service.reported_lost.clear();
     }
     year.pillion.restart_with(&["--set=backup.url=", "--set=log.retention.ms=-1"])?;
     printed(year, "recover").await?.arg("--yes").succeed().await?;
@@ -97,17 +96,14 @@ async fn dismiss_cautions(year: &mut Year, doubt: &str) -> Result<()> {
     for gap in gaps {
         command(&year.folder, command_in(&gap, "dismiss")?).set([format!("ui.listen={console}")]).succeed().await?;
     }
-    year.services.iter_mut().for_each(|service| service.reported_lost.clear());
     Ok(())
 }
 
-/// Returns the reports of gaps, which must name the lost commits and no other event.
+/// Returns the reports of gaps, which must name no event.
 async fn check_cautions(year: &Year) -> Result<Vec<String>> {
     let overview = http::get(&year.pillion.console.address().to_string(), "/api/overview").await?.body;
     let problems = overview["problems"].as_array().context("the overview has no list of problems")?;
     let gaps = Vec::from_iter(problems.iter().filter(|problem| problem["code"] == "gap-accepted"));
-    let named = std::collections::BTreeSet::from_iter(gaps.iter().flat_map(|gap| named_events(gap)));
-    let lost = year.services.iter().flat_map(|service| service.reported_lost.clone());
-    ensure!(named == lost.collect(), "the reports do not name exactly the lost commits: {gaps:?}");
+    ensure!(gaps.iter().all(|gap| named_events(gap).is_empty()), "the reports name events: {gaps:?}");
     Ok(gaps.iter().map(ToString::to_string).collect())
 }

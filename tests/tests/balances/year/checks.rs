@@ -8,7 +8,7 @@ use pillion_test_kit::{PATIENCE, http};
 use serde_json::Value;
 
 use super::Year;
-use super::events::LOST_KEY;
+use super::events::{LOST_KEY, SKIPPED_KEY};
 use super::service::Service;
 use crate::databases::{count, until_none};
 use crate::history::{Event, History};
@@ -47,7 +47,13 @@ pub(super) async fn histories(year: &mut Year) -> Result<usize> {
         super::releases::check_order(&history)?;
         history.balances[1].remove(LOST_KEY);
         let records = sender.published()?;
-        for (place, events) in [("effects", history.effects.clone()), ("records", records)] {
+        let places = [("effects", history.effects.clone(), [].as_slice()), ("records", records, &sender.skipped)];
+        for (place, events, expected) in places {
+            let (skipped, events): (Vec<_>, Vec<_>) = events.into_iter().partition(|event| event.key == SKIPPED_KEY);
+            ensure!(
+                skipped.iter().map(|event| &event.id).eq(expected),
+                "the {place} of undone commits are {skipped:?}"
+            );
             let (lost, kept): (Vec<_>, _) = events.into_iter().partition(|event| event.key == LOST_KEY);
             ensure!(lost.iter().map(|event| &event.id).eq(&sender.lost), "the {place} of lost commits are {lost:?}");
             history.effects = kept;
@@ -78,7 +84,7 @@ pub(super) async fn problems(year: &Year) -> Result<()> {
 pub(super) async fn only_lost_commits(year: &Year) -> Result<()> {
     let deadline = Instant::now() + 2 * PATIENCE;
     let console = year.pillion.console.address().to_string();
-    let losers = Vec::from_iter(year.services.iter().filter(|service| !service.reported_lost.is_empty()));
+    let losers = Vec::from_iter(year.services.iter().filter(|service| !service.lost.is_empty()));
     loop {
         let overview = http::get(&console, "/api/overview").await?.body;
         let problems = overview["problems"].as_array().context("the overview has no list of problems")?;
@@ -91,9 +97,9 @@ pub(super) async fn only_lost_commits(year: &Year) -> Result<()> {
     }
 }
 
-/// Whether the problem names the service's lost commits, and no other event.
+/// Whether the problem names the service's lost commits that have taken effect, and no other event.
 fn is_loss(problem: &Value, service: &Service) -> bool {
-    problem["code"] == "gap-accepted" && named_events(problem) == service.reported_lost.iter().copied().collect()
+    problem["code"] == "undone-events-handled" && named_events(problem) == service.lost.iter().copied().collect()
 }
 
 pub(super) fn named_events(problem: &Value) -> BTreeSet<uuid::Uuid> {

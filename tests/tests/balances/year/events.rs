@@ -20,8 +20,10 @@ use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
 use crate::workload::{KEYS, pause};
 
-/// The key of the deposits that a failover loses.
+/// The key of the deposits that a failover loses after they have taken effect.
 pub(super) const LOST_KEY: &str = "lost";
+/// The key of those that it loses while they wait for a worker.
+pub(super) const SKIPPED_KEY: &str = "skipped";
 /// Kept WAL would protect a slot from invalidation.
 pub(super) const STANDBY: [&str; 1] = ["wal_keep_size=0"];
 const WAITING_SLOT: &str = "pg_replication_slots WHERE temporary AND confirmed_flush_lsn IS NULL";
@@ -46,6 +48,7 @@ events! {
     DropSlot => drop_slot,
     InvalidateSlot => invalidate_slot,
     Promote => promote,
+    PlannedSwitch => switch_as_planned,
     LoseCommit => lose_commit,
     Upgrade => upgrade,
     RestoreDump => restore_dump,
@@ -130,7 +133,27 @@ async fn promote(year: &mut Year) -> Result<()> {
     maybe_interrupt(year).await
 }
 
-/// A failover loses one published deposit, and some effects of the other service's events.
+/// The primary becomes read-only and ends its sessions. Pillion has reconnected to it when the address changes.
+async fn switch_as_planned(year: &mut Year) -> Result<()> {
+    let service = &mut year.services[0];
+    let standby = service.database.standby("standby", &STANDBY).await?;
+    service.disconnect_clients().await?;
+    service.execute("ALTER SYSTEM SET default_transaction_read_only = on").await?;
+    service.execute("SELECT pg_reload_conf()").await?;
+    until_some(&service.database, "pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on'")
+        .await?;
+    service.disconnect_pillion().await?;
+    service.reconnect_pillion();
+    until_some(&service.database, "pg_replication_slots WHERE active AND slot_type = 'logical'").await?;
+    standby.catch_up_with(&service.database).await?;
+    standby.promote().await?;
+
+    retention::resume_expiry(year).await?;
+    let _former = year.services[0].replace_database(standby);
+    year.until_caught_up().await
+}
+
+/// A failover loses a handled deposit, one that waits for a worker, and some effects of the other service's events.
 async fn lose_commit(year: &mut Year) -> Result<()> {
     // After such a failover, pillion compares the rows of the last two minutes or since the last recovery. The topics of
     // this short year reach back only one minute.
@@ -144,16 +167,24 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     standby.stop().await?;
     let id = service.database.connect().await?.query_one("SELECT deposit($1, 1)", &[&LOST_KEY]).await?.get(0);
     service.lost.push(id);
-    service.reported_lost.push(id);
     until_some(&other.database, &format!("effects WHERE id = '{id}'")).await?;
     until_caught_up(&other.database, &service.database).await?;
+    other.disconnect_clients().await?;
+    let id = service.database.connect().await?.query_one("SELECT deposit($1, 1)", &[&SKIPPED_KEY]).await?.get(0);
+    service.skipped.push(id);
+    let waiting = format!("received_events WHERE id = '{id}'");
+    until_some(&other.database, &waiting).await?;
+
     service.database.stop_immediately().await?;
     standby.restart().await?;
     standby.promote().await?;
     retention::resume_expiry(year).await?;
     year.services[0].replace_database(standby);
     year.services[0].start_senders(&mut year.random);
-    maybe_interrupt(year).await
+    maybe_interrupt(year).await?;
+    until_none(&year.services[1].database, &waiting).await?;
+    year.services[1].reconnect();
+    Ok(())
 }
 
 async fn upgrade(year: &mut Year) -> Result<()> {

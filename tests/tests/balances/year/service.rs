@@ -25,10 +25,10 @@ pub(super) struct Service {
     pub(super) records: BTreeMap<(u32, u64), Event>,
     /// The events of its topic before that was lost and rebuilt.
     former_events: Vec<Event>,
-    /// The published deposits that PostgreSQL has lost.
+    /// The deposits that PostgreSQL has lost after they took effect. They must be on the list of problems.
     pub(super) lost: Vec<Uuid>,
-    /// Those of them that must still be on the list of problems.
-    pub(super) reported_lost: Vec<Uuid>,
+    /// The published deposits that it has lost earlier. They must not take effect.
+    pub(super) skipped: Vec<Uuid>,
     /// The stable addresses are separate, so that the service can write while pillion is disconnected.
     for_pillion: Proxy,
     for_clients: Proxy,
@@ -48,7 +48,7 @@ impl Service {
             records,
             former_events: Vec::new(),
             lost,
-            reported_lost: Vec::new(),
+            skipped: Vec::new(),
             for_pillion,
             for_clients,
             senders,
@@ -121,6 +121,10 @@ impl Service {
 
     pub(super) fn reconnect(&self) {
         self.for_clients.set_open(true);
+        self.reconnect_pillion();
+    }
+
+    pub(super) fn reconnect_pillion(&self) {
         self.for_pillion.set_open(true);
     }
 
@@ -150,12 +154,12 @@ impl Service {
         Ok(())
     }
 
-    /// Puts another server behind the same addresses.
-    pub(super) fn replace_database(&mut self, database: Server) {
+    /// Puts another server behind the same addresses, and returns the former one. Open connections stay with it.
+    pub(super) fn replace_database(&mut self, database: Server) -> Server {
         self.for_clients.redirect(address(&database));
         self.for_pillion.redirect(address(&database));
-        self.database = database;
         self.reconnect();
+        std::mem::replace(&mut self.database, database)
     }
 }
 
