@@ -52,7 +52,7 @@ test-named: ## Run the tests whose names contain the text of ONLY; takes them fr
 	@test -n "$(ONLY)" || { echo "Name the tests with ONLY=text, or run make test-all." >&2; exit 2; }
 	@CARGO="$(CARGO)" .ci/test named $(ONLY)
 
-test-needs: ## Install the test dependencies, including PostgreSQL 15 and 18; without root on Debian, it lists the missing packages
+test-needs: ## Install the test dependencies, including PostgreSQL 15, 18 and 19; without root on Debian, it lists the missing packages
 	@bash .ci/test-needs
 
 lint-text: test-needs ## Run the linters that need no build; these are rustfmt, ruff, mypy, shellcheck and ESLint
@@ -163,7 +163,7 @@ test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba 
 .PHONY: test-postgres test-setups test-balances test-year test-patroni test-growth chaos-cdc chaos-saga broker-away capture-kills capture-migrations
 
 test-postgres: test-needs ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
-	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
+	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18 19)
 
 test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
 	$(build-debug)

@@ -26,6 +26,7 @@ jobs:
           - test-postgres VERSIONS="13 14"
           - test-postgres VERSIONS=17
           - test-postgres VERSIONS=18
+          - test-postgres VERSIONS=19
           - test-patroni
           - test-growth PILLION=target/release/pillion
           - dist test-packages PILLION=target/release/pillion

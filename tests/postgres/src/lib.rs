@@ -50,7 +50,7 @@ impl Server {
         Self::create(find_binaries()?, settings).await
     }
 
-    /// Like [`Server::start_with`], on the given major version. `make test-needs` provides 15 and 18.
+    /// Like [`Server::start_with`], on the given major version. `make test-needs` provides 15, 18 and 19.
     pub async fn start_version(major: u32, settings: &[&str]) -> Result<Server> {
         Self::create(find_version(major)?, settings).await
     }

@@ -18,7 +18,7 @@ pub(crate) fn find_version(major: u32) -> Result<PathBuf> {
         .find(|binaries| binaries.join("initdb").exists())
         .with_context(|| {
             format!(
-                "PostgreSQL {major} is missing: run `make test-needs` (15 and 18) or \
+                "PostgreSQL {major} is missing: run `make test-needs` (15, 18 and 19) or \
                  `bash tests/postgres/versions/fetch.sh {major}`"
             )
         })

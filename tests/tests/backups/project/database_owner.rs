@@ -3,18 +3,25 @@
 use anyhow::Result;
 use pillion_test_kit::program::succeed;
 
-use super::{Project, TEN_SLOTS, until_healthy};
+use super::{INSERT, Project, TEN_SLOTS, until_healthy, until_problems};
+use crate::scene::until;
+
+const HAS_LARGE_OBJECTS: &str = "SELECT count(*) > 0 FROM pg_largeobject_metadata";
 
 /// Dumps the database of orders as its owner, and restores it into a new one, which is dropped again.
 async fn dump_and_restore(project: &Project, flags: &[&str]) -> Result<()> {
-    let url = |database: &str| format!("postgresql://shop@{}/{database}", project.proxy.address());
+    let owner = "SELECT datdba::regrole::text FROM pg_database WHERE datname = 'orders'";
+    let owner: String = project.orders().await?.query_one(owner, &[]).await?.get(0);
+    let url = |database: &str| format!("postgresql://{owner}@{}/{database}", project.proxy.address());
     let tool = |name: &str| pillion_test_kit::program::tool(project.postgres.binaries().join(name));
     let dump = project.path("dump");
     succeed(tool("pg_dump").args(["--format=custom", "--file"]).arg(&dump).arg(url("orders"))).await?;
-    project.execute("CREATE DATABASE copy OWNER shop").await?;
+    project.execute(&format!("CREATE DATABASE copy OWNER {owner}")).await?;
     succeed(tool("pg_restore").args(flags).args(["--exit-on-error", "--dbname", &url("copy")]).arg(&dump)).await?;
     let copy = project.postgres.connect_to("copy").await?;
-    assert_eq!(copy.query("TABLE pillion.outbox", &[]).await?.len(), 3);
+    for table in ["TABLE pillion.outbox", "TABLE pillion.notes"] {
+        assert_eq!(copy.query(table, &[]).await?.len(), project.orders().await?.query(table, &[]).await?.len());
+    }
     project.execute("DROP DATABASE copy WITH (FORCE)").await
 }
 
@@ -52,5 +59,58 @@ async fn the_setup_repairs_a_running_project() -> Result<()> {
     dump_and_restore(&project, &["--no-owner"]).await?;
     project.send(4..=4).await?;
     project.assert_delivered(&running, 4).await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_hosted_service_the_owner_restores_its_dump_after_a_recovery_a_restore_and_a_replay() -> Result<()> {
+    let project = Project::hosted("").await?;
+    let orders = project.orders().await?;
+    let recorder = "CREATE TABLE public.ddl (tag text); GRANT ALL ON public.ddl TO PUBLIC;
+        CREATE FUNCTION record() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.ddl VALUES (tg_tag); END $$;
+        CREATE EVENT TRIGGER record ON ddl_command_start EXECUTE FUNCTION record()";
+    orders.batch_execute(recorder).await?;
+    project.stop(project.run_with_history().await?).await?;
+
+    project.drop_slots().await?;
+    project.send(4..=4).await?;
+    let running = project.run().await?;
+    project.assert_delivered(&running, 4).await?;
+    project.command("backup now").succeed().await?;
+    project.lose_volume(running).await?;
+
+    let running = project.run().await?;
+    project.execute(&format!("{INSERT} VALUES ('order line', 'k', 'Placed', '5')")).await?;
+    until_problems(&running, |list| list.contains("dead-letters")).await?;
+    project.command("dead-letter replay 0:0 --column aggregatetype=order").succeed().await?;
+    project.assert_delivered(&running, 5).await?;
+
+    let ddl: Option<String> = orders.query_one("SELECT string_agg(tag, ', ') FROM public.ddl", &[]).await?.get(0);
+    assert_eq!(ddl, None);
+    assert!(!orders.query_one(HAS_LARGE_OBJECTS, &[]).await?.get::<_, bool>(0));
+    orders.batch_execute("DROP FUNCTION record CASCADE; DROP TABLE public.ddl").await?;
+    dump_and_restore(&project, &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_setup_moves_the_notes_of_an_earlier_release_into_the_table() -> Result<()> {
+    let project = Project::hosted("").await?;
+    project.execute("DROP TABLE pillion.notes").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.drop_slots().await?;
+    project.send(4..=4).await?;
+    let running = project.run().await?;
+    project.assert_delivered(&running, 4).await?;
+    let orders = project.orders().await?;
+    until(&orders, HAS_LARGE_OBJECTS).await?;
+    let comment = "SELECT obj_description(oid, 'pg_largeobject') FROM pg_largeobject_metadata";
+    let note: String = orders.query_one(comment, &[]).await?.get(0);
+
+    project.command_as("admin", "setup --role relay --apply").succeed().await?;
+    let moved: String = orders.query_one("SELECT name || ' at ' || time_ms FROM pillion.notes", &[]).await?.get(0);
+    assert_eq!(moved, note);
+    dump_and_restore(&project, &[]).await?;
+    project.send(5..=5).await?;
+    project.assert_delivered(&running, 5).await?;
     until_healthy(&running).await
 }

@@ -6,6 +6,8 @@ mod development;
 mod folder;
 mod memory;
 mod ownership;
+mod planned_work;
+mod postgres_19;
 mod probes;
 mod recovery;
 mod removal;
@@ -13,6 +15,9 @@ mod retention;
 mod setup;
 mod slot_copies;
 mod subscriptions;
+mod timers;
+mod undone;
+mod unpublished;
 mod week;
 
 use std::fs;
@@ -46,7 +51,36 @@ struct Project {
 impl Project {
     /// `settings` take precedence over the generated file, whose backup line is uncommented.
     async fn new(slots: &str, settings: &str) -> Result<Self> {
-        let postgres = new_server(slots).await?;
+        let project = Self::generate(new_server(slots).await?, settings).await?;
+        project.setup().succeed().await?;
+        Ok(project)
+    }
+
+    /// A project as on a hosted service: each service owns its database, and the role `admin` is no superuser.
+    async fn hosted(settings: &str) -> Result<Self> {
+        let project = Self::generate(new_server(TEN_SLOTS).await?, settings).await?;
+        // Before PostgreSQL 16, only the provider can create a role with this attribute.
+        project
+            .execute(
+                "CREATE ROLE admin LOGIN CREATEROLE CREATEDB REPLICATION; CREATE ROLE relay LOGIN REPLICATION;
+                 DO $$ BEGIN
+                   IF current_setting('server_version_num')::int >= 160000 THEN
+                     EXECUTE 'GRANT relay TO admin WITH ADMIN TRUE, INHERIT FALSE, SET FALSE';
+                   END IF;
+                 END $$",
+            )
+            .await?;
+        for name in SERVICES {
+            let owner =
+                format!("CREATE ROLE {name} LOGIN; GRANT {name} TO admin; ALTER DATABASE {name} OWNER TO {name}");
+            project.execute(&owner).await?;
+        }
+        project.command_as("admin", "setup --role relay --apply").succeed().await?;
+        Ok(project)
+    }
+
+    /// The files of a project whose databases have not been set up.
+    async fn generate(postgres: Server, settings: &str) -> Result<Self> {
         let ports = [HeldPort::any()?, HeldPort::any()?];
         let [broker, console] = ports.each_ref().map(HeldPort::address);
         let proxy = Proxy::raw(address(&postgres)).await?;
@@ -55,7 +89,6 @@ impl Project {
         project.edit("pillion.toml", "# backup =", "backup =")?;
         let machine = format!("listeners = '{broker}'\nui.listen = '{console}'\nlog.min.free.bytes = 0\n{settings}");
         fs::write(project.path("machine.toml"), machine)?;
-        project.setup().succeed().await?;
         Ok(project)
     }
 
@@ -127,6 +160,10 @@ impl Project {
         self.postgres.connect_to("orders").await
     }
 
+    async fn payments(&self) -> Result<Client> {
+        self.postgres.connect_to("payments").await
+    }
+
     async fn execute(&self, statements: &str) -> Result<()> {
         Ok(self.orders().await?.batch_execute(statements).await?)
     }
@@ -173,7 +210,7 @@ impl Project {
     }
 
     async fn until_slots_are_free(&self) -> Result<()> {
-        let query = "SELECT count(*) = 0 FROM pg_replication_slots WHERE active AND slot_type = 'logical'";
+        let query = "SELECT count(*) = 0 FROM pg_replication_slots WHERE active AND slot_name ~ '^pillion'";
         until(&self.orders().await?, query).await
     }
 
@@ -217,7 +254,10 @@ impl Project {
 }
 
 async fn new_server(slots: &str) -> Result<Server> {
-    let server = Server::start_with(&[slots, "fsync=off"]).await?;
+    with_databases(Server::start_with(&[slots, "fsync=off"]).await?).await
+}
+
+async fn with_databases(server: Server) -> Result<Server> {
     for name in SERVICES {
         server.connect().await?.batch_execute(&format!("CREATE DATABASE {name}")).await?;
     }

@@ -10,7 +10,7 @@ use crate::scene::{EVENTS, RESUME, lines, until};
 const HELD: &str = "the database of connector orders has gone back in time";
 
 impl Project {
-    async fn run_tool(&self, name: &str, database: &str, arguments: &[&str]) -> Result<()> {
+    pub(super) async fn run_tool(&self, name: &str, database: &str, arguments: &[&str]) -> Result<()> {
         let url = format!("postgresql://postgres@{}/{database}", address(&self.postgres));
         let mut command = tool(self.postgres.binaries().join(name));
         assert!(command.args(["-Fc", "-d", &url]).args(arguments).current_dir(&self.folder).status().await?.success());

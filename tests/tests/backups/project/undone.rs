@@ -1,0 +1,223 @@
+//! A subscription does not deliver an event whose transaction its sender has lost.
+
+use anyhow::Result;
+use pillion_test_kit::{Running, wait_for};
+
+use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
+use crate::scene::{EVENTS, RESUME, consume, lines, until};
+
+const REWOUND: &str = "the database of connector orders has gone back in time";
+const HANDLED: &str = "undone-events-handled";
+const HELD: &str = "undone-events-held";
+const DERIVED_ID: &str = "00000000-0000-4000-8000-000000000001";
+
+impl Project {
+    /// Requires exactly these payloads in the table of payments.
+    async fn assert_waiting(&self, running: &Running, numbers: &[u32]) -> Result<()> {
+        let expected = String::from_iter(numbers.iter().map(|number| format!("{number}\n")));
+        let arrived = wait_for("the events", || async { Ok((self.received().await? == expected).then_some(())) }).await;
+        assert!(arrived.is_ok(), "expected {expected:?}, found {:?}\n{}", self.received().await?, running.log());
+        Ok(())
+    }
+
+    /// Commits events that a failover then loses, together with everything else that the server has committed since.
+    async fn lose_in_failover(&mut self, running: Running, statements: &str, last: u32) -> Result<Running> {
+        let promoted = self.copy_server().await?;
+        self.execute(statements).await?;
+        self.until_received(&running, last).await?;
+        self.stop(running).await?;
+        self.replace_server(promoted);
+        self.run().await
+    }
+
+    /// Restores only the database of orders to a dump that lacks events 100 and 101, which wait for a worker.
+    async fn undo_deploy(&self, running: Running, meanwhile: &str) -> Result<Running> {
+        self.dump("orders").await?;
+        self.send(100..=101).await?;
+        self.until_received(&running, 101).await?;
+        self.payments().await?.batch_execute(meanwhile).await?;
+        self.stop(running).await?;
+        self.drop_database("orders").await?;
+        self.restore_dump("orders").await?;
+        self.run().await
+    }
+
+    /// Runs the recovery that the problem advises.
+    async fn recover_as_advised(&self, running: &Running, flags: &str) -> Result<String> {
+        let message = until_problems(running, |list| list.contains(REWOUND)).await?;
+        self.command(&format!("{} --yes {flags}", printed_command(&message, "recover")?)).succeed().await
+    }
+
+    /// Restores pillion to the time that the problem names.
+    async fn restore_as_advised(&self, running: Running) -> Result<Running> {
+        let message = until_problems(&running, |list| list.contains(REWOUND)).await?;
+        self.stop(running).await?;
+        std::fs::rename(self.path("pillion-data"), self.path("undone"))?;
+        self.command(&printed_command(&message, "restore --at")?).succeed().await?;
+        self.command("run").arg(RESUME).start().await
+    }
+}
+
+fn events(first: u32, last: u32) -> String {
+    format!("{INSERT} SELECT 'order', 'k', 'Placed', to_jsonb(n) FROM generate_series({first}, {last}) n")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lost_commits_of_each_failover_are_skipped_without_a_person() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let running = project.lose_in_failover(running, &events(100, 101), 101).await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await?;
+    until_healthy(&running).await?;
+
+    project
+        .execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical'")
+        .await?;
+    let running = project.lose_in_failover(running, &events(102, 102), 102).await?;
+    project.send(5..=5).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4, 5]).await?;
+    assert_eq!(consume(&running, EVENTS).await?, "1\n2\n3\n100\n101\n4\n102\n5\n");
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_with_the_defaults_of_0_4_still_delivers_lost_commits() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "defaults = '0.4'").await?;
+    let running = project.run_with_history().await?;
+    let running = project.lose_in_failover(running, &events(100, 100), 100).await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 100, 4]).await?;
+    until_problems(&running, |list| list.contains("gap-accepted")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_committed_again_under_its_undone_id_is_delivered() -> Result<()> {
+    let event = format!(
+        "INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload)
+         VALUES ('{DERIVED_ID}', 'order', 'k', 'Placed', '100')"
+    );
+    for is_repeated_before_recovery in [true, false] {
+        let mut project = Project::new(TEN_SLOTS, "").await?;
+        let running = project.run_with_history().await?;
+        let promoted = project.copy_server().await?;
+        project.execute(&event).await?;
+        project.until_received(&running, 100).await?;
+        project.stop(running).await?;
+        project.replace_server(promoted);
+
+        if is_repeated_before_recovery {
+            project.execute(&format!("{}; {event}", events(4, 4))).await?;
+        }
+        let running = project.run().await?;
+        if !is_repeated_before_recovery {
+            project.send(4..=4).await?;
+            project.assert_waiting(&running, &[1, 2, 3, 4]).await?;
+            project.execute(&event).await?;
+        }
+        project.send(5..=5).await?;
+        project.assert_waiting(&running, &[1, 2, 3, 4, 100, 5]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_sender_loses_only_its_own_events_in_a_shared_topic() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let running = project.undo_deploy(running, &events(50, 50)).await?;
+    assert!(project.recover_as_advised(&running, "").await?.contains("2 published events"));
+    project.assert_waiting(&running, &[1, 2, 3, 50]).await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 50, 4]).await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_undone_events_that_were_handled_are_reported() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let handling = "CREATE TABLE effects AS SELECT id FROM pillion.received_events WHERE payload = '100';
+        DELETE FROM pillion.received_events WHERE payload <> '101'";
+    let running = project.undo_deploy(running, handling).await?;
+    project.recover_as_advised(&running, "").await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[4]).await?;
+
+    let id: String = project.payments().await?.query_one("TABLE effects", &[]).await?.get(0);
+    let problems = until_problems(&running, |list| list.contains(HANDLED) && !list.contains("connector-")).await?;
+    assert!(problems.contains(&format!("lists 1 of them, such as {id}")), "{problems}");
+    project.command(&printed_command(&problems, "dismiss")?).succeed().await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undone_event_that_was_set_aside_is_removed_too() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let worker = "DELETE FROM pillion.received_events WHERE payload::int < 100;
+        SELECT pillion.received_events_request('{Other}')";
+    let running = project.undo_deploy(running, worker).await?;
+    let payments = project.payments().await?;
+    payments.batch_execute("SELECT pillion.received_events_request('{Other}')").await?;
+    until(&payments, "SELECT count(*) = 2 FROM pillion.received_events_aside").await?;
+    project.recover_as_advised(&running, "").await?;
+    until(&payments, "SELECT count(*) = 0 FROM pillion.received_events_aside").await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undone_events_can_be_kept_or_brought_back() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.undo_deploy(project.run_with_history().await?, "").await?;
+    project.recover_as_advised(&running, "--keep-undone").await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 100, 101, 4]).await?;
+
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.undo_deploy(project.run_with_history().await?, "").await?;
+    project.recover_as_advised(&running, "").await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await?;
+    project.payments().await?.batch_execute("DELETE FROM pillion.received_events").await?;
+    let redeliver = format!("subscription redeliver payments --topic {EVENTS} --since 1h --yes");
+    project.command(&redeliver).succeed().await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await?;
+    project.command(&redeliver).arg("--undone").succeed().await?;
+    project.assert_waiting(&running, &[1, 2, 3, 100, 101]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_to_an_earlier_time_holds_the_waiting_events_until_a_person_decides() -> Result<()> {
+    for (answer, expected) in [("discard", [1, 2, 3, 4, 5].as_slice()), ("retry", &[1, 2, 3, 4, 5, 100, 101])] {
+        let project = Project::new(TEN_SLOTS, "").await?;
+        let running = project.run_with_history().await?;
+        // The backup lacks this event too, but its sender publishes it again.
+        project.send(4..=4).await?;
+        let running = project.undo_deploy(running, "").await?;
+        let running = project.restore_as_advised(running).await?;
+        project.send(5..=5).await?;
+        project.assert_waiting(&running, &[1, 2, 3, 4, 5]).await?;
+        assert_eq!(consume(&running, EVENTS).await?, lines(1..=5));
+
+        let problems = until_problems(&running, |list| list.contains(HELD) && list.contains("lists 2 of them")).await?;
+        let output = project.command(&printed_command(&problems, &format!("subscription {answer} payments"))?).succeed().await?;
+        assert!(output.contains("2 held events"), "{output}");
+        project.assert_waiting(&running, expected).await?;
+        until_healthy(&running).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_decides_if_the_service_deletes_its_rows() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.execute("DELETE FROM pillion.outbox WHERE payload = '2'").await?;
+    let running = project.lose_in_failover(running, &events(100, 100), 100).await?;
+    let problems = until_problems(&running, |list| list.contains("connector-failed")).await?;
+    assert_eq!(project.received().await?, lines(1..=3));
+    project.command(&printed_command(&problems, "recover")?).arg("--yes").succeed().await?;
+    project.send(4..=4).await?;
+    project.until_received(&running, 4).await?;
+    until_problems(&running, |list| list.contains("gap-accepted")).await.map(drop)
+}
