@@ -200,7 +200,8 @@ async fn a_restore_to_an_earlier_time_holds_the_waiting_events_until_a_person_de
         assert_eq!(consume(&running, EVENTS).await?, lines(1..=5));
 
         let problems = until_problems(&running, |list| list.contains(HELD) && list.contains("lists 2 of them")).await?;
-        let output = project.command(&printed_command(&problems, &format!("subscription {answer} payments"))?).succeed().await?;
+        let output =
+            project.command(&printed_command(&problems, &format!("subscription {answer} payments"))?).succeed().await?;
         assert!(output.contains("2 held events"), "{output}");
         project.assert_waiting(&running, expected).await?;
         until_healthy(&running).await?;
