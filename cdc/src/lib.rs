@@ -104,7 +104,7 @@ pub mod internal {
     };
     pub use crate::terms::Terms;
     pub use crate::trace_default::trace_default_statement;
-    pub use crate::undone::{UndoneError, record_restore};
+    pub use crate::undone::{TOPIC as UNDONE_TOPIC, UndoneError, record_restore};
 
     /// The topics and records that a connector has written.
     pub mod authorship {

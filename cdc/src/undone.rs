@@ -20,7 +20,7 @@ use crate::publish::{KafkaCluster, progress_topic};
 use crate::readback::{Extent, ReadError, TopicReader};
 
 /// The name of the topic. It is compacted, and each entry has its own key, so no entry expires.
-pub(crate) const TOPIC: &str = "__pillion-undone";
+pub const TOPIC: &str = "__pillion-undone";
 const VERSION: u32 = 1;
 /// The most ranges in one entry, which keeps its record below 100 KB.
 pub(crate) const ENTRY_RANGES_MAX: usize = 2000;

@@ -223,6 +223,12 @@ impl ConnectorNames {
             // The connector notices a replaced database server by the names of other servers' progress topics.
             entries.push((prefix(Topic, progress.clone()), &[Describe]));
         }
+        if self.topic_prefix.is_none() {
+            // An entry in this topic can name any connector's records, so a user who is confined to one server only reads it.
+            let operations: &[_] =
+                if self.system_id.is_some() { &[Read] } else { &[Read, Write, Create, DescribeConfigs] };
+            entries.push((literal(pillion_cdc::internal::UNDONE_TOPIC.to_owned()), operations));
+        }
         Ok(entries)
     }
 }
