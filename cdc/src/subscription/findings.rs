@@ -6,6 +6,7 @@
 //! An undone event that is removed before it took effect is also forgotten, so that it is delivered if it is sent again.
 
 use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
 use pillion_client::{Client, ConsumedRecord};
 
@@ -97,7 +98,9 @@ impl Findings {
             database.value(&format!("SELECT to_json(ARRAY(SELECT hash FROM {table} WHERE state = 'applied'))")).await?;
         for entry in entries.into_iter().filter(|entry| !applied.contains(&entry.id)) {
             match &entry.finding {
-                Finding::Records(records) => remove(database, client, records, log_of(records, logs)).await?,
+                Finding::Records(records) => {
+                    remove(database, client, records, entry.time_ms, log_of(records, logs)).await?
+                }
                 Finding::Restore(restore) => hold(database, restore, entry.time_ms).await?,
             }
             let id = literal(&entry.id);
@@ -118,7 +121,13 @@ fn log_of<'a>(records: &Records, logs: &'a [Log]) -> Option<&'a Log> {
 }
 
 /// Removes the waiting rows of undone records, and notes the events that have been handled.
-async fn remove(database: &Database<'_>, client: &Client, records: &Records, log: Option<&Log>) -> Result<()> {
+async fn remove(
+    database: &Database<'_>,
+    client: &Client,
+    records: &Records,
+    listed_ms: i64,
+    log: Option<&Log>,
+) -> Result<()> {
     let Some(log) = log else { return Ok(()) };
     let (config, span) = (database.config, records.span());
     let extent = Extent(vec![(log.partition, span.start.max(log.start)..span.end.min(log.end))]);
@@ -129,7 +138,8 @@ async fn remove(database: &Database<'_>, client: &Client, records: &Records, log
         for record in polled.iter().filter(|it| records.contains(it) && record_bytes(it) <= config.record_bytes_max) {
             batch.push(record, config, None);
         }
-        let counts = database.call(&removal(database), &batch.columns()).await?;
+        let age_ms = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as i64) - listed_ms;
+        let counts = database.call(&removal(database, age_ms), &batch.columns()).await?;
         let count = |index| counts.try_get::<_, i64>(index).map_err(crate::postgres::ControlError::from);
         (removed, busy) = (removed + count(0)?, busy + count(1)?);
     }
@@ -155,8 +165,8 @@ async fn remove(database: &Database<'_>, client: &Client, records: &Records, log
 /// The lock keeps rows from moving between the tables, but a statement's snapshot precedes it. So a row that is in the
 /// snapshot and was not deleted counts as busy, and the next attempt sees where it is.
 ///
-/// A row whose id was remembered again since its delivery stands for a later copy of the event, and stays.
-fn removal(database: &Database<'_>) -> String {
+/// A row whose id was remembered again since the listing, which was `age_ms` ago, stands for a later copy of the event, and stays.
+fn removal(database: &Database<'_>, age_ms: i64) -> String {
     let [table, aside, ids, skipped, undone] =
         ["", "_aside", "_ids", "_skipped", UNDONE_TABLE].map(|suffix| database.name(suffix));
     let parameters = Vec::from_iter((1..=13).map(|number| format!("${number}"))).join(", ");
@@ -165,7 +175,7 @@ fn removal(database: &Database<'_>) -> String {
             SELECT hash, {CONTENT} AS content, id, type, key, topic, partition, record_offset, lane
             FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}), {lock}),
          waiting AS MATERIALIZED (
-            SELECT e.seq, c.hash, i.stored_at > e.received_at IS TRUE AS is_sent_again
+            SELECT e.seq, c.hash, i.stored_at > greatest(e.received_at, now() - interval '{age_ms} ms') IS TRUE AS is_sent_again
             FROM (SELECT seq, received_at, {EVENT_COLUMNS} FROM {table} UNION ALL SELECT seq, received_at, {EVENT_COLUMNS} FROM {aside}) e
             JOIN lost c ON c.topic = e.topic AND coalesce(c.id, '') = coalesce(e.id, '') AND c.content = {CONTENT}
             LEFT JOIN {ids} i ON i.hash = c.hash),

@@ -132,7 +132,9 @@ pub(super) fn problems(
     let blocker = blocker.map(|blocker| format!("; {blocker}")).unwrap_or_default();
     let events = |count, state| format!("{count} {state} event{}{blocker}", if count == 1 { "" } else { "s" });
     if queue.is_outdated {
-        problems.push(codes::FUNCTIONS_OUTDATED.of(subject, "with them, workers cannot request event types"));
+        problems.push(
+            codes::FUNCTIONS_OUTDATED.of(subject, "event types or the skipping of undone events do not work with them"),
+        );
     }
     problems.extend(undone(subject, queue));
     if let Some(holder) = &queue.holder {

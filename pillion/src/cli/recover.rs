@@ -210,7 +210,10 @@ impl Arguments {
                     if config.capture.is_enabled() { "the slot".to_owned() } else { counted(done.missing_rows, "row") };
                 writeln!(out, "Recovered {work}. The connector continues at its next retry or start.")?;
                 if !done.doubts.is_empty() || !done.risks.is_empty() {
-                    writeln!(out, "The cautions stay on the list of problems until you dismiss them.")?;
+                    writeln!(
+                        out,
+                        "Check `pillion status`, which lists any remaining cautions until you dismiss them."
+                    )?;
                 }
             }
         }

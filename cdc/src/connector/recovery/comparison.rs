@@ -36,6 +36,9 @@ const EXAMPLES_MAX: usize = 5;
 /// An id of this length, such as a UUID or a ULID, does not repeat across tables or after a restore.
 pub(super) const UNIQUE_ID_BYTES: usize = 24;
 
+const RETURNED_ROWS: &str = "an earlier recovery has listed events as undone. If this copy of the database has their rows \
+    again, rows that are older than a day are not published; redeliver their events with --undone";
+
 pub(super) struct Comparison {
     pub(super) plan: Plan,
     pub(super) missing: RowSet,
@@ -58,7 +61,7 @@ pub(super) struct Row {
     pub(super) key: u64,
     pub(super) topic: u32,
     pub(super) time_ms: Option<i64>,
-    pub(super) commit_micros: Option<i64>,
+    pub(super) other_order: Option<i64>,
     pub(super) is_found: bool,
     /// Whether its record's timestamp follows the last streamed commit.
     pub(super) has_late_record: bool,
@@ -99,8 +102,8 @@ pub(super) struct Later {
     /// It was found, but is too new to have been streamed.
     is_republished: bool,
     is_missing: bool,
-    /// The commit time of the next missing row.
-    commit_micros: Option<i64>,
+    /// The next missing row's place in the other order.
+    other_order: Option<i64>,
 }
 
 struct Scan {
@@ -121,7 +124,7 @@ impl Comparison {
         let (config, bound) = (attempt.config, diagnosis.assessment.bound);
         let undone = undone_records(attempt, losses).await?;
         let router = config.new_router().map_err(RecoveryError::refused)?;
-        let selected = outbox.select(&diagnosis.assessment).await?;
+        let selected = outbox.select(&diagnosis.assessment, diagnosis.has_forked).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in
@@ -167,6 +170,10 @@ impl Comparison {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
         let mut risks = risks_of_losses(attempt, outbox, diagnosis, losses).await?;
+        let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64);
+        let is_earlier = |it: &Records| it.until_ms < bound.time_ms && outbox.now_ms - it.until_ms < retention_ms;
+        // Of a copied table, only the last day's rows are compared.
+        risks.extend((bound.xid.is_none() && undone.iter().any(is_earlier)).then(|| RETURNED_ROWS.to_owned()));
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
         if missing_rows > 0 {
@@ -216,13 +223,12 @@ impl Judge {
                 let may_be_late =
                     may_repeat || may_be_deleted || row.has_letter || self.may_have_skipped || later.is_republished;
                 let has_weak_order = !self.has_exact_order && (later.is_found || later.is_missing);
-                // In a table with updates, the rows are not ordered by their commit times.
-                let is_committed_later = later.commit_micros.is_some() && row.commit_micros > later.commit_micros;
-                if has_weak_order || is_committed_later || later.is_found && may_be_late {
+                let contradicts_other_order = later.other_order.is_some() && row.other_order > later.other_order;
+                if has_weak_order || contradicts_other_order || later.is_found && may_be_late {
                     self.report(Risk::Reordered, row);
                 }
                 self.later.is_missing = true;
-                self.later.commit_micros = row.commit_micros;
+                self.later.other_order = row.other_order;
                 self.missing.insert(row.number);
             }
         }
@@ -299,8 +305,8 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
         *oldest_ms = candidate.time_ms.unwrap_or(0).min(*oldest_ms);
         let key = event.key.as_ref().map_or(0, |key| hash(&[event.topic.as_bytes(), key]) as u64);
         let order = event_hash(&event.topic, id, &event.key, &event.value);
-        let Candidate { time_ms, commit_micros, .. } = candidate;
-        rows.push(Row { order, number, key, topic: *topic, time_ms, commit_micros, has_letter, ..Row::default() })?;
+        let Candidate { time_ms, other_order, .. } = candidate;
+        rows.push(Row { order, number, key, topic: *topic, time_ms, other_order, has_letter, ..Row::default() })?;
     }
     let witness = |(table, (id, xid)): (usize, (Bytes, u32))| {
         (
@@ -465,7 +471,7 @@ impl Entry for Row {
         bytes.put_u64(self.key);
         bytes.put_u32(self.topic);
         bytes.put_i64(self.time_ms.unwrap_or(i64::MIN));
-        bytes.put_i64(self.commit_micros.unwrap_or(i64::MIN));
+        bytes.put_i64(self.other_order.unwrap_or(i64::MIN));
         bytes.put_u8(self.is_found.into());
         bytes.put_u8(self.has_late_record.into());
         bytes.put_u8(self.is_id_taken.into());
@@ -479,7 +485,7 @@ impl Entry for Row {
             key: bytes.get_u64(),
             topic: bytes.get_u32(),
             time_ms: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
-            commit_micros: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
+            other_order: Some(bytes.get_i64()).filter(|time| *time != i64::MIN),
             is_found: bytes.get_u8() == 1,
             has_late_record: bytes.get_u8() == 1,
             is_id_taken: bytes.get_u8() == 1,

@@ -173,7 +173,7 @@ async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &Serv
     if let Some(own) = cluster.read_stored(client, &name).await? {
         return Ok(Some(own));
     }
-    let (mut best, mut has_others) = (None, false);
+    let (mut best, mut unproven) = (None, Vec::new());
     for topic in client.admin().list_topics().await? {
         let Some(system) = other_system(&topic.name, &name) else { continue };
         let Some(stored) = cluster.read_stored(client, &attempt.name(system)).await? else { continue };
@@ -192,15 +192,19 @@ async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &Serv
                 .collect::<std::collections::BTreeSet<_>>(),
         );
         let rank = (has_address, anchor.current.horizon.time_ms, stored.commit_time_ms());
-        has_others = true;
-        if (has_address || ids.len() > outbox.lacking(ids).await?.len())
-            && best.as_ref().is_none_or(|(other, _)| rank > *other)
-        {
+        if !has_address && ids.len() == outbox.lacking(ids).await?.len() {
+            unproven.push(stored);
+        } else if best.as_ref().is_none_or(|(other, _)| rank > *other) {
             best = Some((rank, stored));
         }
     }
+    let has_others = !unproven.is_empty();
     if has_others && best.is_none() && !attempt.is_polled() && predecessor::find(client, config, &name).await?.is_some()
     {
+        // An earlier dump on a new server has neither the address nor the last rows. Both raise doubts, so a person decides.
+        if config.kafka.skips_undone && unproven.len() == 1 {
+            return Ok(unproven.pop());
+        }
         let reason = "another database has published under this slot.name, and nothing shows that this one has replaced it. If it has, use the former address or --accept-timeline. Otherwise give this connector its own slot.name";
         return Err(RecoveryError::Refused(reason.to_owned()));
     }

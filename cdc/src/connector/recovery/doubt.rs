@@ -48,7 +48,9 @@ pub enum Doubt {
     )]
     ReplacedTables,
     /// The database has lost commits, and their events cannot all be listed, for this reason.
-    #[error("subscriptions may deliver events that the database has lost, which cannot all be identified because {0}")]
+    #[error(
+        "subscriptions may deliver events that the database has lost, which cannot all be identified because {0} (see docs/failover.md#if-pillion-cannot-list-the-undone-events)"
+    )]
     UnclearLosses(String),
     /// This table lacks the row with this id.
     #[error("{0} lacks published event {1}, so rows are being deleted, or this is a clone or a restored database")]

@@ -58,7 +58,10 @@ enum Row {
 enum Verdict {
     Valid,
     Undone,
-    Unclear(&'static str),
+    /// Its row may have been pruned.
+    Expired,
+    /// It precedes the fork, so the outbox does not keep its rows, and no absence proves a loss.
+    Deleted,
 }
 
 /// A record of any producer. `id` is set for the connector's own events.
@@ -67,6 +70,8 @@ struct Seen {
     offset: i64,
     time_ms: i64,
     id: Option<String>,
+    /// Whether an earlier recovery, or an earlier attempt of this one, has listed it.
+    is_listed: bool,
 }
 
 impl Times {
@@ -75,12 +80,8 @@ impl Times {
             Row::Present => Verdict::Valid,
             Row::WrittenAgain if record_ms < self.fork_ms => Verdict::Valid,
             Row::Absent if record_ms < self.fork_ms && record_ms < self.pruned_ms => Verdict::Valid,
-            Row::Absent if record_ms < self.fork_ms => {
-                Verdict::Unclear("the outbox also lacks the rows of earlier events")
-            }
-            Row::Absent if record_ms < self.pruned_ms => {
-                Verdict::Unclear("some of them are older than outbox.retention.ms")
-            }
+            Row::Absent if record_ms < self.fork_ms => Verdict::Deleted,
+            Row::Absent if record_ms < self.pruned_ms => Verdict::Expired,
             Row::Absent | Row::WrittenAgain => Verdict::Undone,
         }
     }
@@ -90,7 +91,7 @@ impl Losses {
     /// Searches the topics. It needs a connection without an open transaction.
     pub(super) async fn find(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Self> {
         let Attempt { config, control, client, .. } = attempt;
-        let unclear = |reason: &str| Ok(Self { unclear: Some(reason.to_owned()), ..Self::default() });
+        let unclear = |reason: &str| Ok(Self::unlisted(reason));
         let Some(stored) = &diagnosis.stored else { return Ok(Self::default()) };
         if config.router.event_timestamp.is_some() {
             return unclear("table.field.event.timestamp hides when they were committed");
@@ -100,10 +101,11 @@ impl Losses {
         {
             return unclear("the service deletes outbox rows or emits logical messages");
         }
-        let Some(producers) = authorship::producer_ids(client, &stored.topic).await.filter(|ids| !ids.is_empty())
+        let Some(mut producers) = authorship::producer_ids(client, &stored.topic).await.filter(|ids| !ids.is_empty())
         else {
             return unclear("its records cannot be told from those of other producers");
         };
+        producers.extend(authorship::retired_producer_ids(client, config).await);
 
         let replayed_ms = last_replayed_ms(attempt).await;
         let outbox = Outbox::open(attempt, None).await?;
@@ -120,7 +122,7 @@ impl Losses {
             return unclear("the outbox has no earlier row that shows where the loss begins");
         };
         let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
-        let times = Times { fork_ms: fork_ms - COMMIT_MS, pruned_ms: outbox.now_ms.saturating_sub(retention_ms) };
+        let times = Times { fork_ms, pruned_ms: outbox.now_ms.saturating_sub(retention_ms) };
 
         let known = undone::current_records(client).await?;
         let mut search = Search {
@@ -130,6 +132,9 @@ impl Losses {
             known,
             times,
             published_ms: bound.published_ms,
+            has_deleted_rows: false,
+            last_present_ms: i64::MIN,
+            first_undone_ms: i64::MAX,
             losses: Self::default(),
         };
         for topic in client.admin().list_topics().await? {
@@ -138,7 +143,18 @@ impl Losses {
             }
         }
         outbox.client.batch_execute("COMMIT").await?;
+        // A loss takes only the last commits. Without the server's own time, an equal one may be the same transaction's.
+        let precedes_survivor = search.first_undone_ms < search.last_present_ms
+            || search.first_undone_ms == search.last_present_ms && replayed_ms.is_none();
+        if search.has_deleted_rows || precedes_survivor {
+            return Ok(Self::unlisted("the outbox also lacks the rows of earlier events"));
+        }
         Ok(search.losses)
+    }
+
+    /// The result if no event can be listed, for this reason.
+    pub(super) fn unlisted(reason: &str) -> Self {
+        Self { unclear: Some(reason.to_owned()), ..Self::default() }
     }
 
     /// The doubt that leaves the decision to a person.
@@ -202,11 +218,15 @@ impl Losses {
                 until_ms: record.time_ms,
             }),
         }
+        self.count_event(record);
+        true
+    }
+
+    fn count_event(&mut self, record: &Seen) {
         self.count += 1;
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.extend(record.id.clone());
         }
-        true
     }
 }
 
@@ -218,6 +238,11 @@ struct Search<'a> {
     known: Vec<Records>,
     times: Times,
     published_ms: i64,
+    has_deleted_rows: bool,
+    /// The latest commit time among the connector's records whose rows are present.
+    last_present_ms: i64,
+    /// The earliest commit time among the newly listed records.
+    first_undone_ms: i64,
     losses: Losses,
 }
 
@@ -235,15 +260,13 @@ impl Search<'_> {
         let mut reader = TopicReader::new(client, topic, &extent).within(config.record_bytes_max());
         while let Some(records) = reader.next().await? {
             let own = authorship::offsets_of(client, &records, &self.producers).await?;
-            let is_candidate = |record: &ConsumedRecord| {
-                own.iter().any(|offsets| offsets.contains(&record.offset))
-                    && !self.known.iter().any(|known| known.contains(record))
-            };
+            let is_own = |record: &ConsumedRecord| own.iter().any(|offsets| offsets.contains(&record.offset));
             seen.extend(records.iter().map(|record| Seen {
                 partition: record.partition,
                 offset: record.offset,
                 time_ms: record.timestamp_ms,
-                id: header(record, "id").filter(|_| is_candidate(record)).map(tails::id_text),
+                id: header(record, "id").filter(|_| is_own(record)).map(tails::id_text),
+                is_listed: self.known.iter().any(|known| known.contains(record)),
             }));
             if seen.len() >= LOOKUP_RECORDS {
                 self.judge((topic, topic_id), std::mem::take(&mut seen), &mut follows_undone).await?;
@@ -266,10 +289,20 @@ impl Search<'_> {
                 _ => Row::Present,
             };
             let verdict = self.times.verdict(record.time_ms, row);
-            if let Verdict::Unclear(reason) = verdict {
-                self.losses.unclear.get_or_insert_with(|| reason.to_owned());
+            match verdict {
+                Verdict::Undone if record.is_listed => self.losses.count_event(record),
+                Verdict::Undone => self.first_undone_ms = self.first_undone_ms.min(record.time_ms),
+                Verdict::Valid if row == Row::Present && record.id.is_some() && !record.is_listed => {
+                    self.last_present_ms = self.last_present_ms.max(record.time_ms);
+                }
+                Verdict::Deleted if !record.is_listed => self.has_deleted_rows = true,
+                Verdict::Expired if !record.is_listed => {
+                    self.losses.unclear = Some("some of them are older than outbox.retention.ms".to_owned());
+                }
+                _ => {}
             }
-            *follows_undone = verdict == Verdict::Undone && self.losses.add(topic, record, *follows_undone);
+            let is_new = verdict == Verdict::Undone && !record.is_listed;
+            *follows_undone = is_new && self.losses.add(topic, record, *follows_undone);
             undone_ids.extend(record.id.as_ref().filter(|_| *follows_undone));
         }
         undone_ids.chunks(100).for_each(|ids| tracing::warn!(?ids, "the topics have events that the database lacks"));
@@ -293,14 +326,15 @@ mod tests {
         let letter = |verdict| match verdict {
             Verdict::Valid => 'v',
             Verdict::Undone => 'u',
-            Verdict::Unclear(_) => '?',
+            Verdict::Expired => 'e',
+            Verdict::Deleted => 'd',
         };
         // Each result has a letter for a present row, a row that was written again, and an absent one.
         for (name, fork_ms, pruned_ms, expected) in [
             ("after the fork", 50, 0, "vuu"),
-            ("before the fork", 150, 0, "vv?"),
+            ("before the fork", 150, 0, "vvd"),
             ("pruned before the fork", 150, 120, "vvv"),
-            ("older than the retention", 50, 120, "vu?"),
+            ("older than the retention", 50, 120, "vue"),
         ] {
             let verdicts = [Row::Present, Row::WrittenAgain, Row::Absent]
                 .map(|row| Times { fork_ms, pruned_ms }.verdict(100, row));
@@ -312,7 +346,11 @@ mod tests {
     fn another_senders_record_or_another_partition_ends_a_range() {
         let mut losses = Losses::default();
         for (partition, offset, follows_undone) in [(0, 3, false), (0, 5, true), (0, 8, false), (1, 2, true)] {
-            losses.add(("t", "id"), &Seen { partition, offset, time_ms: offset, id: None }, follows_undone);
+            losses.add(
+                ("t", "id"),
+                &Seen { partition, offset, time_ms: offset, id: None, is_listed: false },
+                follows_undone,
+            );
         }
         let ranges = Vec::from_iter(losses.records.iter().map(|it| (it.partition, it.ranges.clone(), it.until_ms)));
         assert_eq!(ranges, [(0, vec![(3, 5), (8, 8)], 8), (1, vec![(2, 2)], 2)]);

@@ -215,10 +215,14 @@ impl<'a> Attempt<'a> {
 
     /// Lists the undone events if the subscriptions are to skip them, and adds a doubt if the list may be incomplete.
     async fn find_losses(&self, diagnosis: &mut Diagnosis, lineage: &Lineage) -> Result<Option<Losses>> {
-        if !self.config.kafka.skips_undone || !matches!(lineage, Lineage::Rewound(_)) {
-            return Ok(None);
-        }
-        let losses = Box::pin(Losses::find(self, diagnosis)).await?;
+        let losses = match lineage {
+            _ if !self.config.kafka.skips_undone => return Ok(None),
+            Lineage::Rewound(_) => Box::pin(Losses::find(self, diagnosis)).await?,
+            Lineage::Unclear if diagnosis.assessment.has_lost_commits => {
+                Losses::unlisted("nothing shows whether their rows were deleted or lost")
+            }
+            _ => return Ok(None),
+        };
         diagnosis.assessment.doubts.extend(losses.doubt());
         Ok(Some(losses))
     }
@@ -240,22 +244,7 @@ impl<'a> Attempt<'a> {
             return Err(RecoveryError::Interrupted("the outbox has changed meanwhile".to_owned()));
         }
         let mut comparison = Comparison::of(self, &outbox, diagnosis, losses).await?;
-        let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
-        if anchor.is_restored && !anchor.has_events_without_rows() {
-            // The first such event may have followed the backup, or the loss of the broker.
-            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &config.slot).await? > 0 {
-                EventsWithoutRows::Found
-            } else {
-                probe::events_without_rows(self, &outbox, Lsn::new(sample.lsn)).await?
-            };
-            anchor.lacks_rows = finding == EventsWithoutRows::Found;
-            if finding == EventsWithoutRows::Unknown {
-                comparison.plan.risks.push(UNREAD_SLOT.to_owned());
-            }
-        }
-        if anchor.lacks_rows {
-            comparison.plan.risks.push(EVENTS_WITHOUT_ROWS.to_owned());
-        }
+        let anchor = self.check_events_without_rows(diagnosis, &outbox, sample, &mut comparison.plan.risks).await?;
         let mut open = comparison.plan.clone();
         open.doubts.retain(|doubt| !losses.is_some_and(|losses| losses.explains(doubt)));
         let Plan { cause, doubts, missing_rows, .. } = &open;
@@ -294,6 +283,33 @@ impl<'a> Attempt<'a> {
             Box::pin(super::run::run(config, rows, &self.cluster, done.clone())).await?;
         }
         Ok(comparison)
+    }
+
+    /// Adds a risk if the gap may have had events that are in no table. Returns the anchor, which records the finding.
+    async fn check_events_without_rows(
+        &self,
+        diagnosis: &Diagnosis,
+        outbox: &Outbox<'_>,
+        sample: Sample,
+        risks: &mut Vec<String>,
+    ) -> Result<Anchor> {
+        let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
+        if anchor.is_restored && !anchor.has_events_without_rows() {
+            // The first such event may have followed the backup, or the loss of the broker.
+            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &self.config.slot).await? > 0 {
+                EventsWithoutRows::Found
+            } else {
+                probe::events_without_rows(self, outbox, Lsn::new(sample.lsn)).await?
+            };
+            anchor.lacks_rows = finding == EventsWithoutRows::Found;
+            if finding == EventsWithoutRows::Unknown {
+                risks.push(UNREAD_SLOT.to_owned());
+            }
+        }
+        if anchor.lacks_rows {
+            risks.push(EVENTS_WITHOUT_ROWS.to_owned());
+        }
+        Ok(anchor)
     }
 
     /// Takes the transactional id for the last commit.

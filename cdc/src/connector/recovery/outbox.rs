@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Attempt;
 use super::assessment::Assessment;
-use super::bound::{CLOCK_MARGIN_MS, DAY_MS};
+use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS};
 use super::error::{RecoveryError, Result};
 use crate::catalog::PUBLICATION_CHANGE;
 use crate::config::ConnectorConfig;
@@ -18,6 +18,7 @@ use crate::source::stored::{
 };
 
 const FETCH_ROWS: u32 = 4096;
+const NO_TIME: &str = "NULL::timestamptz";
 
 /// The tables, which are locked until the transaction ends.
 pub(super) struct Outbox<'a> {
@@ -43,8 +44,8 @@ pub(super) struct Candidate {
     pub(super) table: usize,
     pub(super) time_ms: Option<i64>,
     pub(super) xid: u32,
-    /// The time of its commit in microseconds since 1970, if the server has recorded that.
-    pub(super) commit_micros: Option<i64>,
+    /// Its place in the order of commits or of insertion, if that order may be truer than the one in use.
+    pub(super) other_order: Option<i64>,
     pub(super) cells: Vec<Cell>,
 }
 
@@ -177,7 +178,8 @@ impl<'a> Outbox<'a> {
     }
 
     /// Selects the candidates. The server scans each table once, and keeps the sorted result for every pass.
-    pub(super) async fn select(&self, assessment: &Assessment) -> Result<Selected> {
+    /// `has_forked` means that the server was promoted since the bound.
+    pub(super) async fn select(&self, assessment: &Assessment, has_forked: bool) -> Result<Selected> {
         let bound = assessment.bound;
         let (mut sort_keys, mut has_doubtful_order) = (Vec::new(), false);
         for (table, chronology) in self.chronologies.iter().enumerate() {
@@ -188,12 +190,7 @@ impl<'a> Outbox<'a> {
             sort_keys.push(self.sort_keys(table, order));
         }
 
-        // A copy's commit times are those of the copying, and an update replaces a row's.
-        let has_commit_times = bound.xid.is_some() && self.chronologies.iter().all(Chronology::has_commit_times);
-        let committed = if has_commit_times { COMMIT_TIME } else { "NULL::timestamptz" };
-        let is_ordered_by_commit = has_commit_times && !self.has_updates(self.tables.iter()).await?;
-        let commit_key = if is_ordered_by_commit { COMMIT_TIME } else { "NULL::timestamptz" };
-        let commit_micros = format!("(1000000 * extract(epoch FROM {committed}))::int8");
+        let (commit_key, other_order) = self.orders(&bound, has_forked).await?;
 
         // Four values precede the columns, and the sizes of the withheld values follow them.
         let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 5;
@@ -212,7 +209,7 @@ impl<'a> Outbox<'a> {
                 (Some(xid), _) => ids.at_least(xid),
                 (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
             };
-            let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &commit_micros];
+            let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &other_order[index]];
             let columns = table.limited_values(self.config.row_bytes_max);
             // A union needs equal types, but converting to text before the sort is slow.
             let values = if self.tables.len() == 1 {
@@ -236,6 +233,39 @@ impl<'a> Outbox<'a> {
         let settings = "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off";
         self.client.batch_execute(&format!("{settings}; DECLARE candidates SCROLL CURSOR FOR {query}")).await?;
         Ok(Selected { has_doubtful_order })
+    }
+
+    /// SQL for the first sort key, and for each table's numbers of another order. If a key's rows contradict that order, either
+    /// may be the true one, and the rows are reported.
+    ///
+    /// Commit times give the true order, except that a copy has those of the copying, and an update replaces a row's.
+    async fn orders(&self, bound: &Bound, has_forked: bool) -> Result<(&'static str, Vec<String>)> {
+        let micros = |time: &str| format!("(1000000 * extract(epoch FROM {time}))::int8");
+        let for_all = |numbers: String| vec![numbers; self.tables.len()];
+        if bound.xid.is_none() || !self.chronologies.iter().all(Chronology::has_commit_times) {
+            return Ok((NO_TIME, for_all(micros(NO_TIME))));
+        }
+        if self.has_updates(self.tables.iter()).await? {
+            return Ok((NO_TIME, for_all(micros(COMMIT_TIME))));
+        }
+        // A standby counts no updates, and a crash resets the counts.
+        if !has_forked && self.has_statistics_since(bound.time_ms).await? {
+            return Ok((COMMIT_TIME, for_all(micros(NO_TIME))));
+        }
+        let insertion = |(index, chronology): (usize, &Chronology)| match chronology.sequence() {
+            Some(sequence) if self.tables.len() == 1 => format!("({})::int8", chronology.row_number(sequence)),
+            _ => micros(&self.time(index)),
+        };
+        Ok((COMMIT_TIME, self.chronologies.iter().enumerate().map(insertion).collect()))
+    }
+
+    async fn has_statistics_since(&self, time_ms: i64) -> Result<bool> {
+        let query = format!(
+            "select from pg_stat_bgwriter server, pg_stat_database own
+             where datname = current_database() and greatest(server.stats_reset, own.stats_reset) < {}",
+            timestamp(time_ms)
+        );
+        Ok(self.client.query_opt(&query, &[]).await?.is_some())
     }
 
     pub(super) async fn candidates(&self) -> Result<Candidates<'_>> {
@@ -309,12 +339,12 @@ impl Candidates<'_> {
         let (Some(table), time_ms, Some(xid)) = (table, number(1), number(2)) else {
             return Err(RecoveryError::Refused("the server returned a malformed row".to_owned()));
         };
-        let commit_micros = number(3);
+        let other_order = number(3);
         cells.drain(..4);
         cells.truncate(self.outbox.tables[table].relation.columns.len() + 1);
         mark_withheld(&mut cells);
         limit_row(&mut cells, self.outbox.config.row_bytes_max);
-        Ok(Some(Candidate { table, time_ms, xid: xid as u32, commit_micros, cells }))
+        Ok(Some(Candidate { table, time_ms, xid: xid as u32, other_order, cells }))
     }
 }
 

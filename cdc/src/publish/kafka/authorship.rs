@@ -11,7 +11,7 @@ use pillion_client::{Client, ClientError, ConsumedRecord, Header, Offset, TopicL
 
 use super::KafkaCluster;
 use super::partition_counts::HEADER_PREFIX;
-use super::predecessor::is_other_service;
+use super::predecessor::{is_other_service, namesakes};
 use crate::config::ConnectorConfig;
 use crate::progress::{self, system_id_of};
 use crate::status::Status;
@@ -37,6 +37,21 @@ pub async fn own_producer_ids(
         }
     }
     own
+}
+
+/// The ids with which the connector has published from servers that have been replaced, and whose progress is retired.
+pub(crate) async fn retired_producer_ids(client: &Client, config: &ConnectorConfig) -> BTreeSet<i64> {
+    let (topics, mut ids) = (client.admin().list_topics().await.unwrap_or_default(), BTreeSet::new());
+    // A retired topic does not say which service it belonged to.
+    if !namesakes(client, config).await.is_empty() {
+        return ids;
+    }
+    for topic in progress_topics(config, &topics) {
+        if matches!(progress::read(client, topic).await, Ok(None) | Err(progress::ReadingError::Moved { .. })) {
+            ids.extend(producer_ids(client, topic).await.unwrap_or_default());
+        }
+    }
+    ids
 }
 
 /// Adds the topics in the stored progress to the connector's status.

@@ -50,6 +50,16 @@ async fn commit_timestamps_order_a_recovery_unless_rows_were_updated() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_update_that_a_promoted_server_has_not_counted_is_reported_if_it_changes_the_order() -> Result<()> {
+    let mut project = Project::new("track_commit_timestamp=on", "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    project.send(4..=5).await?;
+    project.execute("UPDATE pillion.outbox SET type = type WHERE payload = '4'").await?;
+    project.replace_server(project.copy_server().await?);
+    until_problems(&project.run().await?, |list| list.contains("may be out of order")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_publication_is_recovered_and_its_rows_are_pruned() -> Result<()> {
     let project = Project::new(THREE_SLOTS, "outbox.retention.ms = '5s'\nbackup.interval.ms = 1000").await?;
     let running = project.run_with_history().await?;
@@ -176,7 +186,7 @@ async fn recover_releases_an_empty_node_whose_backups_are_lost_too() -> Result<(
     Ok(())
 }
 
-async fn move_by_dump(project: &mut Project) -> Result<()> {
+pub(super) async fn move_by_dump(project: &mut Project) -> Result<()> {
     for database in super::SERVICES {
         project.dump(database).await?;
     }

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use pillion_test_kit::{Running, wait_for};
+use pillion_tests::proxy::Proxy;
 
 use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
 use crate::scene::{EVENTS, RESUME, consume, lines, until};
@@ -18,6 +19,23 @@ impl Project {
         let arrived = wait_for("the events", || async { Ok((self.received().await? == expected).then_some(())) }).await;
         assert!(arrived.is_ok(), "expected {expected:?}, found {:?}\n{}", self.received().await?, running.log());
         Ok(())
+    }
+
+    /// Waits until the connector of orders has stored a horizon that follows the events so far.
+    async fn until_anchored(&self, running: &Running) -> Result<()> {
+        let query = "SELECT system_identifier, pg_current_xact_id()::text::int8 FROM pg_control_system()";
+        let row = self.orders().await?.query_one(query, &[]).await?;
+        let topic = format!("__pillion-progress-{}-pillion_orders", row.get::<_, i64>(0));
+        let consume = running.cli("consume --read-committed --exit-at-end --json").arg(topic);
+        let is_later =
+            |text: &str| text.split([',', '}']).next().and_then(|xid| xid.parse().ok()) > Some(row.get::<_, i64>(1));
+        wait_for("a horizon", || async {
+            let (_, headers, _) = consume.output().await?;
+            let headers = headers.replace('\\', "");
+            let mut horizons = headers.split("\"horizon\":").skip(1).filter_map(|rest| rest.split_once("\"xid\":"));
+            Ok(horizons.any(|(_, text)| is_later(text)).then_some(()))
+        })
+        .await
     }
 
     /// Commits events that a failover then loses, together with everything else that the server has committed since.
@@ -219,6 +237,135 @@ async fn a_person_decides_if_the_service_deletes_its_rows() -> Result<()> {
     assert_eq!(project.received().await?, lines(1..=3));
     project.command(&printed_command(&problems, "recover")?).arg("--yes").succeed().await?;
     project.send(4..=4).await?;
-    project.until_received(&running, 4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 100, 4]).await?;
     until_problems(&running, |list| list.contains("gap-accepted")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_removes_no_valid_event_whose_row_was_deleted_just_before_it() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "backup.url = ''").await?;
+    let running = project.run().await?;
+    project.send(1..=3).await?;
+    project.assert_delivered(&running, 3).await?;
+    project.until_anchored(&running).await?;
+    let standby = project.postgres.standby("next", &[]).await?;
+    project.send(4..=4).await?;
+    project.execute("DELETE FROM pillion.outbox WHERE payload = '4'").await?;
+    standby.catch_up_with(&project.postgres).await?;
+    standby.promote().await?;
+    project.send(100..=100).await?;
+    project.until_received(&running, 100).await?;
+    project.stop(running).await?;
+    project.replace_server(standby);
+
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains("connector-failed")).await?;
+    project.command("recover --yes").succeed().await?;
+    project.send(5..=5).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4, 100, 5]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undone_event_that_was_published_twice_is_removed() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    let event = format!("{} RETURNING id::text", events(100, 100));
+    let id: String = project.orders().await?.query_one(&event, &[]).await?.get(0);
+    project.until_received(&running, 100).await?;
+    project.command(&format!("outbox republish --connector orders --id {id}")).succeed().await?;
+    project.send(101..=101).await?;
+    project.until_received(&running, 101).await?;
+    project.stop(running).await?;
+    project.drop_database("orders").await?;
+    project.restore_dump("orders").await?;
+
+    let running = project.run().await?;
+    project.recover_as_advised(&running, "").await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_dump_on_a_new_server_at_a_new_address_undoes_a_deploy() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    project.send(100..=100).await?;
+    project.until_anchored(&running).await?;
+    project.send(101..=101).await?;
+    project.until_received(&running, 101).await?;
+    project.until_anchored(&running).await?;
+    project.stop(running).await?;
+
+    project.dump("payments").await?;
+    project.postgres = super::new_server(TEN_SLOTS).await?;
+    project.proxy = Proxy::raw(super::address(&project.postgres)).await?;
+    project.execute("CREATE ROLE relay LOGIN REPLICATION").await?;
+    for database in super::SERVICES {
+        project.drop_database(database).await?;
+        project.restore_dump(database).await?;
+    }
+    let running = project.run().await?;
+    project.recover_as_advised(&running, "").await?;
+    project.command("recover --yes").succeed().await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_to_before_a_change_of_server_undoes_that_servers_events_too() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    std::fs::rename(project.path("orders"), project.path("earlier"))?;
+    project.send(100..=100).await?;
+    project.until_received(&running, 100).await?;
+    project.stop(running).await?;
+    super::recovery::move_by_dump(&mut project).await?;
+    let running = project.run().await?;
+    project.send(101..=101).await?;
+    project.until_received(&running, 101).await?;
+    until_healthy(&running).await?;
+    project.stop(running).await?;
+
+    std::fs::rename(project.path("earlier"), project.path("orders"))?;
+    project.drop_database("orders").await?;
+    project.restore_dump("orders").await?;
+    let running = project.run().await?;
+    project.recover_as_advised(&running, "").await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_that_needs_a_second_attempt_still_warns_of_kafka_consumers() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    running.cli(&format!("consume {EVENTS} --group billing --exit-at-end")).succeed().await?;
+    let promoted = project.copy_server().await?;
+    // The recovery's new slot waits for this transaction, after the list has been stored.
+    let blocker = promoted.connect_to("orders").await?;
+    blocker.batch_execute("BEGIN; SELECT pg_current_xact_id()").await?;
+    project.send(100..=100).await?;
+    project.until_received(&running, 100).await?;
+    project.stop(running).await?;
+    project.replace_server(promoted);
+    let mut running = project.run().await?;
+    until(&project.orders().await?, "SELECT count(*) > 0 FROM pg_replication_slots WHERE database = 'orders'").await?;
+    running.kill().await?;
+    blocker.batch_execute("COMMIT").await?;
+
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains("Kafka consumers receive them")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_says_that_it_cannot_list_the_events_of_an_empty_outbox() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run().await?;
+    project.until_anchored(&running).await?;
+    let running = project.undo_deploy(running, "").await?;
+    until_problems(&running, |list| list.contains("connector-failed")).await?;
+    let plan = project.command("recover --dry-run").succeed().await?;
+    assert!(plan.contains("subscriptions may deliver events that the database has lost"), "{plan}");
+    Ok(())
 }
