@@ -37,6 +37,11 @@ impl PeerWaits {
         self.update(status.peers_catching_up(), Instant::now())
     }
 
+    /// Forgets the time waited so far. An outage of the timers' own connector may be the other connectors' too.
+    pub(super) fn restart(&mut self) {
+        self.0.clear();
+    }
+
     fn update(&mut self, peers: Vec<Peer>, now: Instant) -> Option<&str> {
         let mut earlier = std::mem::take(&mut self.0);
         for peer in peers {

@@ -133,6 +133,9 @@ impl Scheduler {
             let retry_at = Instant::now() + self.backoff.next_delay(RETRY_DELAY, RETRY_DELAY);
             (self.status.error, self.limit, self.quiet) = (Some(reason), 1, None);
             (self.release_at, self.count_at) = (retry_at, retry_at);
+            if self.config.status.not_publishing().is_some() {
+                self.peers.restart();
+            }
         } else {
             self.backoff = Backoff::default();
         }
@@ -154,6 +157,7 @@ impl Scheduler {
         let (quiet, position) = (self.quiet.take(), self.config.status.source().received());
         if let Some(reason) = self.config.status.not_publishing() {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
+            self.peers.restart();
             return Ok(());
         }
         self.status.awaited_connector = self.peers.awaited(&self.config.status).map(str::to_owned);

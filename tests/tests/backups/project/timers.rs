@@ -34,6 +34,31 @@ async fn timers_wait_for_another_services_backlog_and_for_its_recovery() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_wait_begins_again_after_an_outage_that_the_other_service_noticed_first() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let (orders, payments, server) =
+        (project.orders().await?, project.payments().await?, project.postgres.connect().await?);
+    for name in ["payments", "orders"] {
+        server.batch_execute(&format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false")).await?;
+        let end = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'relay' AND datname = '{name}'"
+        );
+        server.batch_execute(&end).await?;
+        super::until_problems(&running, |list| list.contains(&format!(r#""kind":"connector","name":"{name}""#)))
+            .await?;
+    }
+    payments.batch_execute(&format!("{INSERT} SELECT 'order', n, 'Paid', '0' FROM generate_series(1, 20) n")).await?;
+    orders.batch_execute(TIMEOUTS).await?;
+
+    server.batch_execute("ALTER DATABASE orders ALLOW_CONNECTIONS true").await?;
+    until(&server, "SELECT active FROM pg_replication_slots WHERE slot_name = 'pillion_orders'").await?;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    assert!(orders.query("SELECT FROM pillion.outbox WHERE type = 'TimedOut'", &[]).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_database_delays_the_other_services_timers_only_briefly() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "").await?;
     project.stop(project.run_with_history().await?).await?;
