@@ -192,7 +192,8 @@ pub async fn inspect_selected(url: &PostgresUrl) -> Option<Inventory> {
 
 async fn read(url: String, host: PostgresUrl) -> Option<Inventory> {
     let control = Control::connect(&host).await.ok()?;
-    let mut database: Inventory = rows(&control, &format!("SELECT to_json(d) FROM ({DATABASE}) d")).await?.pop()?;
+    let mut database: Inventory =
+        rows(&control, &format!("SELECT to_json(d) FROM ({}) d", control.for_server(DATABASE))).await?.pop()?;
     database.other_slots = database.slots.extract_if(.., |slot| slot.other_database.is_some()).collect();
     // The statistics show whether a subscription ever ran, even to a role that may not read its tables.
     let query = format!(

@@ -139,7 +139,7 @@ impl Coverage {
         // gets there on a quiet server too.
         let query = "select case when pg_is_in_recovery() then pg_last_wal_replay_lsn()
             when pg_current_xact_id() is not null then pg_current_wal_insert_lsn() end::text";
-        let text: String = control.client().query_one(query, &[]).await?.try_get(0)?;
+        let text: String = control.client().query_one(&control.for_server(query), &[]).await?.try_get(0)?;
         let needed: Lsn = text.parse().map_err(|_| ControlError::Answer(text))?;
         let deadline = Instant::now() + wait;
         loop {

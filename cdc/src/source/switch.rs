@@ -18,10 +18,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest wait for the former server's last changes.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(300);
 
+/// Returns a row if the server or the database has become read-only. `ALTER DATABASE` does not change an existing session.
 /// A standby is read on purpose, and a setting of the role or of the connection says nothing about the server.
-const IS_READ_ONLY: &str = "SELECT FROM pg_settings WHERE current_setting('default_transaction_read_only')::bool
-    AND NOT pg_is_in_recovery() AND name = 'default_transaction_read_only'
-    AND source NOT IN ('user', 'database user', 'client', 'session')";
+const IS_READ_ONLY: &str = "SELECT FROM pg_settings WHERE name = 'default_transaction_read_only'
+    AND NOT pg_is_in_recovery() AND source NOT IN ('user', 'database user', 'client', 'session')
+    AND (setting::bool OR EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry
+        WHERE setrole = 0 AND datname = current_database() AND entry ~* '^default_transaction_read_only=(on|t|y|1)'))";
+
+/// Ends the other sessions of pillion's role, such as those of timers and subscriptions, which may still be able to write.
+const END_SESSIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+    WHERE usename = session_user AND datname = current_database() AND application_name = current_setting('application_name')
+      AND application_name LIKE 'pillion%' AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
 
 /// The state of one session's checks.
 #[derive(Debug, Default)]
@@ -53,6 +60,9 @@ impl SwitchWatch {
                 let switched_at = *self.switched_at.get_or_insert_with(Instant::now);
                 if was_seen && is_drained || switched_at.elapsed() >= DRAIN_TIME_MAX {
                     status.source().set_read_only(None);
+                    if let Err(error) = ask(control.client(), END_SESSIONS).await {
+                        tracing::warn!(reason = causes::text(&error), "other sessions remain on the former primary");
+                    }
                     return Ok(true);
                 }
                 "the connector publishes its last changes before it moves to the new primary".to_owned()

@@ -33,6 +33,8 @@ pub(crate) struct Control {
     task: JoinHandle<()>,
     has_unreplicated_commit: Arc<AtomicBool>,
     is_writable: bool,
+    /// Whether the server was a standby when this connection was opened.
+    was_standby: bool,
 }
 
 /// The database cannot be asked.
@@ -132,7 +134,7 @@ impl Control {
         let row = control.client.query_one(query, &[]).await?;
         let version: String = row.try_get(0)?;
         let state = ServerState { is_standby: row.try_get(1)?, is_read_only: row.try_get(2)? };
-        control.is_writable = !state.is_read_only;
+        (control.is_writable, control.was_standby) = (!state.is_read_only, state.is_standby);
         match version.parse() {
             Ok(number) if number >= SERVER_VERSION_MIN => Ok((control, state)),
             number => {
@@ -161,12 +163,18 @@ impl Control {
         self.has_unreplicated_commit.load(Ordering::Acquire)
     }
 
+    /// On a primary, removes a query's branches for a standby. PostgreSQL would check the privileges of their functions,
+    /// which a provider may have revoked.
+    pub(crate) fn for_server(&self, query: &str) -> String {
+        if self.was_standby { query.to_owned() } else { query.replace("pg_is_in_recovery()", "false") }
+    }
+
     /// How far the server's log is flushed, or replayed if it is a standby.
     pub(crate) async fn server_lsn(&self) -> Result<Lsn, ControlError> {
         let text = self
-            .text(
+            .text(&self.for_server(
                 "select case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_flush_lsn() end::text",
-            )
+            ))
             .await?;
         text.parse().map_err(|_| ControlError::Answer(text))
     }
@@ -202,7 +210,14 @@ where
             }
         }
     });
-    Ok(Control { client: Client::new(client), url: url.clone(), task, has_unreplicated_commit, is_writable: false })
+    Ok(Control {
+        client: Client::new(client),
+        url: url.clone(),
+        task,
+        has_unreplicated_commit,
+        is_writable: false,
+        was_standby: true,
+    })
 }
 
 impl Drop for Control {

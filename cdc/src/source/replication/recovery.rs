@@ -16,16 +16,11 @@ const LOCK_DELAY: Duration = Duration::from_millis(200);
 /// `age` counts from the next transaction id, so it also covers the transactions that began after the last commit.
 const SAMPLE: &str = "select pg_snapshot_xmin(s)::text::int8, pg_snapshot_xmax(s)::text::int8 + age(pg_snapshot_xmax(s)::xid),
         (case when pg_is_in_recovery() then pg_last_wal_replay_lsn() else pg_current_wal_insert_lsn() end - '0/0')::int8,
-        floor(1000 * extract(epoch from statement_timestamp()))::int8, pg_is_in_recovery()
+        floor(1000 * extract(epoch from case when pg_is_in_recovery() then pg_last_xact_replay_timestamp() else statement_timestamp() end))::int8
     from pg_current_snapshot() s";
-/// A standby's time is that of its last commit. A provider may refuse this function, so a primary is not asked for it.
-const STANDBY_TIME: &str = "pg_last_xact_replay_timestamp()";
 
 pub(crate) async fn sample(control: &Control) -> Result<Sample, ControlError> {
-    let mut row = control.client().query_one(SAMPLE, &[]).await?;
-    if row.try_get(4)? {
-        row = control.client().query_one(&SAMPLE.replace("statement_timestamp()", STANDBY_TIME), &[]).await?;
-    }
+    let row = control.client().query_one(&control.for_server(SAMPLE), &[]).await?;
     let number = |column| row.try_get(column).map(i64::unsigned_abs);
     Ok(Sample { oldest_xid: number(0)?, next_xid: number(1)?, lsn: number(2)?, time_ms: row.try_get(3)? })
 }

@@ -13,7 +13,14 @@ use crate::scene::{EVENTS, consume, lines, until};
 
 /// Functions that hosted services reserve for their own roles.
 const RESERVED_FUNCTIONS: &str =
-    "^pg_(control_.*|walfile_name.*|last_xact_replay_timestamp|ls_.*|stat_file|read_.*file)$";
+    "^pg_(control_.*|walfile_name.*|last_xact_replay_timestamp|last_wal_.*|ls_.*|stat_file|read_.*file)$";
+
+fn timer(number: u32) -> String {
+    format!(
+        "INSERT INTO pillion.scheduled_events (aggregatetype, aggregateid, type, payload, deliver_at)
+         VALUES ('order', 'k', 'TimedOut', '{number}', now())"
+    )
+}
 
 async fn set_read_only(server: &Server, is_read_only: bool) -> Result<()> {
     let client = server.connect().await?;
@@ -117,13 +124,27 @@ async fn every_part_follows_a_switch_while_the_former_primary_keeps_running() ->
 
         project.send(5..=5).await?;
         project.assert_delivered(&running, 5).await?;
-        let timer = "INSERT INTO pillion.scheduled_events (aggregatetype, aggregateid, type, payload, deliver_at)
-            VALUES ('order', 'k', 'TimedOut', '6', now())";
-        project.execute(timer).await?;
+        project.execute(&timer(6)).await?;
         project.assert_delivered(&running, 6).await?;
         until_healthy(&running).await?;
     }
     Ok(())
+}
+
+/// Such a setting does not reach the sessions that pillion already has.
+#[tokio::test(flavor = "multi_thread")]
+async fn every_part_follows_a_switch_from_read_only_databases() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let promoted = project.copy_server().await?;
+    for name in SERVICES {
+        let statement = format!("ALTER DATABASE {name} SET default_transaction_read_only = on");
+        project.postgres.connect().await?.batch_execute(&statement).await?;
+    }
+    let _former = project.switch_to(promoted);
+    project.send(4..=4).await?;
+    project.execute(&timer(5)).await?;
+    project.assert_delivered(&running, 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
