@@ -217,6 +217,11 @@ impl Layers {
         self.value(defaults::KEY).is_some_and(|value| !defaults::included(value).is_empty())
     }
 
+    /// Whether the settings choose the defaults of this release, or of a later one.
+    pub(crate) fn has_defaults_of(&self, release: &str) -> bool {
+        self.value(defaults::KEY).is_some_and(|value| defaults::included(value).contains(&release))
+    }
+
     /// Adds one `--set key=value`; the key must be for one of `parts`.
     pub(crate) fn add_set(&mut self, assignment: &str, parts: &[Part]) {
         let Some((key, value)) = assignment.split_once('=') else {

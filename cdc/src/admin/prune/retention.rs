@@ -28,6 +28,9 @@ pub struct PruneReport {
     pub notes: Vec<String>,
 }
 
+/// The allowance for the time between a row's insertion and its event's arrival in a backup.
+const PUBLISHING_TIME: Duration = Duration::from_secs(3600);
+
 /// `outbox.retention.ms`.
 pub fn outbox_retention(config: &ConnectorConfig) -> Option<Duration> {
     config.kafka.outbox_retention
@@ -82,8 +85,8 @@ pub async fn prune_expired(
 /// cannot be read, it fails if the user has named one and does not force it. Otherwise it continues with a note, and keeps
 /// the rows that a letter could not replace.
 ///
-/// `backup_ms` is the time of the newest backup, if the broker takes backups. A row's age counts from that time, because a
-/// restore needs the later rows.
+/// `backup_ms` is the time of the newest backup, if the broker takes backups. A restore needs the rows whose
+/// events that backup may lack.
 ///
 /// # Errors
 /// The cause and its fix.
@@ -99,7 +102,7 @@ pub async fn prune_on_request(
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
     if let Some(backup_ms) = backup_ms {
-        let limit_ms = backup_ms.saturating_sub_unsigned(options.older_than.as_millis() as u64).max(0);
+        let limit_ms = (backup_ms - options.older_than.min(PUBLISHING_TIME).as_millis() as i64).max(0);
         let reason = "the newest backup may lack their events. Run `pillion backup now`, which reports any error";
         holds.add(&format!("{ROW_TIME} < to_timestamp({limit_ms} / 1000.0)"), reason.to_owned()).await.map_err(text)?;
     }

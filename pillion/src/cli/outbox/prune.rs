@@ -28,7 +28,7 @@ Examples:
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
 is deleted while the connector lags, or while configured brokers cannot be read. The rows of open
 or expired dead letters and of a recorded gap are kept, and so are those that another slot or
-polling connector has not reached. With backups, ages count from the newest backup. Unlike
+polling connector has not reached. So are those that the newest backup may lack. Unlike
 outbox.retention.ms, this also deletes rows that the connector skipped or never received, so run
 `pillion outbox audit` first. A row's age comes from table.field.event.timestamp, the column
 created_at, or its commit time (track_commit_timestamp).
@@ -135,6 +135,7 @@ async fn newest_backup_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Optio
     if let Some(time_ms) = condition::newest_backup_ms(&flags.process(), &one.config).await {
         return Ok(Some(time_ms));
     }
+    let refuses = layers.has_defaults_of("0.5");
     let listed = async {
         let Some(store) = Store::open(&config::backup_access(layers)?.0)? else { return Ok(None) };
         let all = histories(&store).await?;
@@ -143,9 +144,16 @@ async fn newest_backup_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Optio
         }
         anyhow::Ok(Some(Selection::default().find(&store, &all)?.1.time_ms))
     };
-    listed.await.context(
-        "nothing is deleted without a check that the newest backup has those events. Make the backups readable, or pass --force",
-    )
+    let unchecked = "without a check that the newest backup has their events";
+    match listed.await {
+        // The scripts of earlier releases may run where the backups cannot be read.
+        Err(error) if !refuses => {
+            writeln!(std::io::stderr(), "note: rows are deleted {unchecked}: {}", escaped(&format!("{error:#}")))?;
+            Ok(None)
+        }
+        listed => listed
+            .with_context(|| format!("no rows are deleted {unchecked}. Make the backups readable, or pass --force")),
+    }
 }
 
 fn document(of: &Chosen, pruned: &Pruned, is_dry: bool) -> Value {
