@@ -59,16 +59,16 @@ async fn has_rows(control: &Control, table: &OutboxTable, condition: &str) -> bo
     !ask(control.client(), &query).await.is_ok_and(|rows| rows.is_empty())
 }
 
-/// Records a gap for a table with an outbox's columns whose rows the stream skips, unless something else may publish them.
+/// The cause of a gap for a table with an outbox's columns whose rows the stream skips, unless something else may publish them.
 /// The setup adds a table to the connector's publication before a restart adds it to the connector.
-pub(super) async fn report_skipped_rows(
+pub(super) async fn cause_of_skipped_rows(
     config: &ConnectorConfig,
     oid: u32,
     table: &TableName,
-) -> Result<(), ControlError> {
+) -> Result<Option<String>, ControlError> {
     let is_configured = config.kafka.configured.iter().any(|(_, tables)| Selector::new(tables).matches(table));
     if is_configured || config.kafka.tolerates_missing_columns || !config.publication.starts_with("pillion") {
-        return Ok(());
+        return Ok(None);
     }
     // A publication of deletes also serves a table connector, and another slot may read this one.
     let query = "select from pg_publication p join pg_publication_rel on prpubid = p.oid
@@ -78,11 +78,6 @@ pub(super) async fn report_skipped_rows(
               and not exists (select from pg_publication other where other.oid <> p.oid
                   and starts_with(obj_description(other.oid, 'pg_publication'), 'pillion: slot ' || slot_name || ' made at ')))";
     let control = Control::connect(&config.postgres).await?;
-    if control.client().query_opt(query, &[&config.publication, &oid.to_string(), &config.slot]).await?.is_some() {
-        config.status.progress().added_table_had_rows(format!(
-            "the connector skipped rows of table {table}, which is in its publication but not in table.include.list. \
-             Restart pillion with that table in the list, or remove the table from the publication"
-        ));
-    }
-    Ok(())
+    let is_lost = control.client().query_opt(query, &[&config.publication, &oid.to_string(), &config.slot]).await?;
+    Ok(is_lost.map(|_| format!("the connector skipped rows of table {table}, which was in its publication before it was added to the connector")))
 }

@@ -156,16 +156,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             publisher.close().await;
             return self.session_ended(ReplicationError::Lost(error.into())).await.map(|()| true);
         }
-        let published_to = self.published_to.filter(|_| is_first);
-        let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
-        let is_adopted = may_adopt && publisher.progress().is_some_and(|stored| stored.slot_limit() < confirmed);
-        let beginning = Beginning {
-            confirmed,
-            opened_lsn: server.flush_lsn,
-            published: published.clone(),
-            published_to,
-            is_adopted,
-        };
+        let beginning = self.beginning(&server, publisher.progress(), &published);
         start::set_mark(&self.config, &server, publisher.progress(), &published);
         self.config.status.update_restore_source(&published);
         self.config.status.set_state(State::Streaming);
@@ -197,6 +188,18 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         session.close().await;
         publisher.close().await;
         self.publishing_ended(ended, committed, refusals).await
+    }
+
+    /// The position at which a session's stream begins. `stored` is the cluster's progress record.
+    fn beginning(&self, server: &ServerIdentity, stored: Option<&Progress>, published: &Progress) -> Beginning {
+        let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
+        Beginning {
+            confirmed,
+            opened_lsn: server.flush_lsn,
+            published: published.clone(),
+            published_to: self.published_to.filter(|_| published.commit_lsn == Lsn::ZERO),
+            is_adopted: may_adopt && stored.is_some_and(|stored| stored.slot_limit() < confirmed),
+        }
     }
 
     /// Notes a session whose stream agreed with its start position.

@@ -14,6 +14,8 @@ pub(super) const HEADER: &str = "accepted-gap";
 const CAUSES_MAX: usize = 4;
 /// These words are part of the stored format, because they distinguish the kinds of cause.
 const RECOVERY_PREFIX: &str = "a recovery ran";
+/// Every cause about an added table ends with these words.
+const ADDED_TABLE_SUFFIX: &str = "added to the connector";
 const JOIN_SUFFIX: &str = ", and any rows that were written while it was outside are not published";
 
 /// The gaps that were accepted since the last dismissal.
@@ -73,6 +75,11 @@ impl Gap {
     /// Whether the connector may have moved past unpublished rows.
     pub(crate) fn has_skipped_rows(&self) -> bool {
         !self.skipped_ms.is_empty() || self.causes.iter().any(|cause| !matches!(cause, GapCause::Recovery(_)))
+    }
+
+    /// Whether the rows of an added table are unpublished, however old they are.
+    pub fn has_added_table(&self) -> bool {
+        self.causes.iter().any(|cause| matches!(cause, GapCause::Skip(text) if text.ends_with(ADDED_TABLE_SUFFIX)))
     }
 
     /// The gap of a progress record.

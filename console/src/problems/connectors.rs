@@ -122,9 +122,15 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
     if let Some(gap @ Gap { id, time_ms, .. }) = &facts.gap {
         let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), gap.descriptions().join("; later, "));
         let is_of_recovery = gap.causes.iter().all(|cause| matches!(cause, GapCause::Recovery(_)));
+        let has_added_table = gap.has_added_table();
         let mut gap = codes::GAP_ACCEPTED.of(subject, detail);
         if facts.captures_tables {
             gap = gap.with_fix("Remove any flag, and run `pillion cdc audit --repair`.");
+        } else if has_added_table {
+            gap = gap.with_fix(subject.complete(
+                "If `table.include.list` lacks the table, add it and restart pillion. Delete the rows that your own code has sent, and \
+                 publish the others with `pillion outbox audit --repair --since all`.",
+            ));
         } else if is_of_recovery {
             gap = gap.with_fix(subject.complete(
                 "Check the effects of the events that it names. `pillion outbox audit` shows whether any row is unpublished.",

@@ -153,10 +153,16 @@ impl DatabaseUsers<'_> {
             None => slot.idle_seconds,
         };
         let problem = SLOT_ABANDONED.of(&Subject::named("slot", &slot.name), retention(database, slot));
-        if let Some(name) = self.former_connector(&slot.name) {
+        // `pillion remove` searches only the configured databases.
+        if let Some(name) = self.former_connector(&slot.name).filter(|_| slot.other_database.is_none()) {
             return once_idle(problem.filled("CONNECTOR", name), idle_seconds);
         }
-        let fix = "If a stopped connector or a restore needs it, start that. Otherwise run";
+        let fix = match slot.other_database {
+            Some(_) => {
+                "This process publishes no events of that database. Restore its connector's section, or start the deployment that has it. If the service is retired, run"
+            }
+            None => "If a stopped connector or a restore needs it, start that. Otherwise run",
+        };
         once_idle(problem.with_fix(format!("{fix} `SELECT pg_drop_replication_slot('{}')`.", slot.name)), idle_seconds)
     }
 

@@ -168,9 +168,11 @@ impl Context<'_> {
         let started = topics::first_progress_time(self, &scan.source).await?;
         // One of several tables may have been added to the connector later.
         let mut evidence = Evidence::new(self.config, self.options, logs, started.filter(|_| scan.table_count == 1));
+        let mut has_added_table = false;
         if self.config.delivery == Delivery::ExactlyOnce {
             let stored = KafkaCluster::new(self.config).read_stored(self.client, &scan.source).await;
             let gap = stored.map_err(AuditError::cluster)?.and_then(|stored| Gap::of(&stored.headers));
+            has_added_table = gap.as_ref().is_some_and(Gap::has_added_table);
             gap.into_iter().flat_map(|gap| gap.skipped_ms).for_each(|period| evidence.add_gap(period));
         }
         let mut absent = Sorter::new();
@@ -187,7 +189,7 @@ impl Context<'_> {
             match evidence.verdict(&place, key.topic, flags) {
                 Verdict::Unverifiable(reason) => {
                     report.add_unverifiable(reason, 1);
-                    if self.options.repair && evidence.is_expected(&place, key.topic, reason) {
+                    if self.options.repair && (has_added_table || evidence.is_expected(&place, key.topic, reason)) {
                         report.add_repair_failure(&key.id, &format!("it may be missing, but {reason}"));
                     }
                 }

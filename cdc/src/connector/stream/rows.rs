@@ -94,20 +94,32 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             if membership == Membership::Outbox {
                 from_catalog(self.tables.complete(relation_id, self.reader.transaction_id(), self.via)).await?;
             }
-            // An earlier session has reported a transaction that the slot repeats.
-            if self.tables.classify(relation_id, membership, config.kafka.schedule.table.as_ref())
-                && !self.is_repeated()
-            {
-                from_catalog(added_tables::report_skipped_rows(config, relation_id, &name)).await?;
+            if self.tables.classify(relation_id, membership, config.kafka.schedule.table.as_ref()) {
+                let cause = from_catalog(added_tables::cause_of_skipped_rows(config, relation_id, &name)).await?;
+                self.tables.set_skipped(relation_id, cause);
             }
         }
         Ok(())
     }
 
+    /// Reports the first skipped row of an outbox that the settings lack, and the first after each dismissal.
+    fn report_if_skipped(&mut self, relation_id: u32) {
+        // An earlier session has reported a transaction that the slot repeats.
+        let (is_repeated, progress) = (self.is_repeated(), self.via.config.status.progress());
+        if let Some(skipped) = self.tables.skipped(relation_id).filter(|_| !is_repeated)
+            && (!std::mem::replace(&mut skipped.is_reported, true) || progress.gap().is_none())
+        {
+            progress.added_table_had_rows(skipped.cause.clone());
+        }
+    }
+
     async fn insert(&mut self, relation_id: u32, row: &[Cell]) -> Result<(), Ended> {
         let (name, layout, padded, membership) = loop {
             match self.tables.get(relation_id).map_err(Ended::Fatal)?.cloned() {
-                None => return Ok(()),
+                None => {
+                    self.report_if_skipped(relation_id);
+                    return Ok(());
+                }
                 Some(Table { name, layout, padded, state: TableState::Classified(membership) }) => {
                     break (name, layout, padded, membership);
                 }
@@ -321,7 +333,7 @@ pub(in crate::connector) fn may_be_refused(event: &OutboxEvent) -> bool {
 }
 
 /// Runs a query of the catalogs, whose failure ends the session.
-async fn from_catalog(query: impl Future<Output = Result<(), ControlError>>) -> Result<(), Ended> {
+async fn from_catalog<T>(query: impl Future<Output = Result<T, ControlError>>) -> Result<T, Ended> {
     let outcome = tokio::time::timeout(CATALOG_TIMEOUT, Box::pin(query)).await;
     outcome
         .map_err(|late| ReplicationError::Lost(late.into()))

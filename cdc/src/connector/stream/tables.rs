@@ -26,6 +26,13 @@ pub(super) struct Tables {
     /// The base type of each domain that the router formats specially.
     base_types: BTreeMap<u32, u32>,
     said: HashSet<(u32, Operation)>,
+    skipped: BTreeMap<u32, Skipped>,
+}
+
+/// An outbox in the publication whose rows nothing publishes.
+pub(super) struct Skipped {
+    pub(super) cause: String,
+    pub(super) is_reported: bool,
 }
 
 /// One table.
@@ -57,6 +64,7 @@ impl Tables {
             has_forgotten: false,
             base_types: BTreeMap::new(),
             said: HashSet::new(),
+            skipped: BTreeMap::new(),
         }
     }
 
@@ -151,6 +159,18 @@ impl Tables {
             tracing::warn!(table = %table.name, "the publication covers a table that is not in table.include.list; its rows are ignored");
         }
         is_skipped_outbox
+    }
+
+    /// Notes the cause with which a table's rows are reported, if they are.
+    pub(super) fn set_skipped(&mut self, id: u32, cause: Option<String>) {
+        self.skipped.remove(&id);
+        if let Some(cause) = cause.filter(|_| self.skipped.len() < TABLES_MAX) {
+            self.skipped.insert(id, Skipped { cause, is_reported: false });
+        }
+    }
+
+    pub(super) fn skipped(&mut self, id: u32) -> Option<&mut Skipped> {
+        self.skipped.get_mut(&id)
     }
 
     /// A change that is not an insert: nothing for a DELETE, which is how an outbox is emptied; for others what

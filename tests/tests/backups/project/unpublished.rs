@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::Result;
 use pillion_test_kit::wait_for;
 
-use super::{INSERT, Project, TEN_SLOTS, until_healthy, until_problems};
+use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
 use crate::scene::{EVENTS, consume, until};
 
 const SECOND_OUTBOX: &str = "[connector.orders]\ntable.include.list = 'pillion.outbox,pillion.second'\nschedule.outbox.table = 'pillion.outbox'";
@@ -24,7 +24,11 @@ async fn an_added_outbox_is_a_critical_problem_only_if_rows_were_skipped() -> Re
         project.setup().succeed().await?;
         write_if("before the restart").await?;
         if time_of_row == "before the restart" {
-            until_problems(&running, |list| list.contains("skipped rows of table pillion.second")).await?;
+            let is_reported = |list: &str| list.contains("skipped rows of table pillion.second");
+            let problems = until_problems(&running, is_reported).await?;
+            project.command(&printed_command(&problems, "dismiss")?).succeed().await?;
+            project.execute(&format!("DELETE FROM pillion.second; {SECOND_EVENT}")).await?;
+            until_problems(&running, is_reported).await?;
             project.until_confirmed().await?;
         }
         project.stop(running).await?;
@@ -35,8 +39,13 @@ async fn an_added_outbox_is_a_critical_problem_only_if_rows_were_skipped() -> Re
             project.assert_delivered(&running, 4).await?;
             until_healthy(&running).await?;
         } else {
-            until_problems(&running, |list| list.contains("gap-accepted") && list.contains("pillion.second")).await?;
+            let problems =
+                until_problems(&running, |list| list.contains("gap-accepted") && list.contains("pillion.second"))
+                    .await?;
             assert_eq!(running.get("/problemz").await?.status, 503);
+            project.command("outbox audit --repair --connector orders").fail().await?;
+            project.command(&printed_command(&problems, "outbox audit")?).succeed().await?;
+            project.assert_delivered(&running, 4).await?;
         }
     }
     Ok(())
