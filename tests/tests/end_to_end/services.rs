@@ -154,8 +154,9 @@ async fn a_removed_service_leaves_the_others_in_its_database() -> Result<()> {
 
     let _running = project.command("relay", "run").start().await?;
     project.command("postgres", "remove service mail --yes").succeed().await?;
-    let schemas = "SELECT string_agg(nspname, ' ') FROM pg_namespace WHERE nspname LIKE 'pillion%'";
-    assert_eq!(project.admin.query_one(schemas, &[]).await?.get::<_, &str>(0), "pillion_crm");
+    // The schema pillion has the notes of all services.
+    let schemas = "SELECT string_agg(nspname, ' ' ORDER BY nspname) FROM pg_namespace WHERE nspname LIKE 'pillion%'";
+    assert_eq!(project.admin.query_one(schemas, &[]).await?.get::<_, &str>(0), "pillion pillion_crm");
     project.send("crm").await?;
     project.until_received("crm", 1).await
 }

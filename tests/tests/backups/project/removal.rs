@@ -12,7 +12,7 @@ async fn a_service_is_removed_only_when_unused_and_confirmed_and_can_be_added_ag
     let file = std::fs::read(project.path("pillion.toml"))?;
     let running = project.run_with_history().await?;
     project
-        .execute(&format!("CREATE TABLE pillion.notes (id int); {INSERT} VALUES ('no topic!', 'k', 'T', '0')"))
+        .execute(&format!("CREATE TABLE pillion.memos (id int); {INSERT} VALUES ('no topic!', 'k', 'T', '0')"))
         .await?;
     until_problems(&running, |list| list.contains("dead-letters-open")).await?;
     project.until_confirmed().await?;
@@ -46,7 +46,7 @@ async fn a_service_is_removed_only_when_unused_and_confirmed_and_can_be_added_ag
     assert_eq!(project.objects().await?, before);
     project.execute("DROP VIEW report").await?;
     remove("service orders --yes").succeed().await?;
-    assert_eq!(project.objects().await?, "pillion.notes");
+    assert_eq!(project.objects().await?, "pillion.memos");
     assert!(remove("service orders").succeed().await?.contains("Nothing was found"));
     project.stop(running).await?;
 
