@@ -17,7 +17,7 @@ use super::losses::Losses;
 use super::outbox::{Candidate, Outbox, Selected};
 use super::tails::{self, Retention, header};
 use super::{Attempt, Plan};
-use crate::config::OnError;
+use crate::config::{ConnectorConfig, OnError};
 use crate::connector::stream::may_be_refused;
 use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
@@ -170,10 +170,7 @@ impl Comparison {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
         let mut risks = risks_of_losses(attempt, outbox, diagnosis, losses).await?;
-        let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64);
-        let is_earlier = |it: &Records| it.until_ms < bound.time_ms && outbox.now_ms - it.until_ms < retention_ms;
-        // Of a copied table, only the last day's rows are compared.
-        risks.extend((bound.xid.is_none() && undone.iter().any(is_earlier)).then(|| RETURNED_ROWS.to_owned()));
+        risks.extend(may_have_returned_rows(config, &bound, &undone, outbox.now_ms).then(|| RETURNED_ROWS.to_owned()));
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
         if missing_rows > 0 {
@@ -361,6 +358,13 @@ async fn undone_records(attempt: &Attempt<'_>, losses: Option<&Losses>) -> Resul
     };
     records.extend(losses.iter().flat_map(|losses| losses.records()).cloned());
     Ok(records)
+}
+
+/// Whether a copied table may have the rows of an earlier recovery's undone events. Only its last day's rows are compared.
+fn may_have_returned_rows(config: &ConnectorConfig, bound: &Bound, undone: &[Records], now_ms: i64) -> bool {
+    let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
+    let is_earlier = |records: &Records| records.until_ms < bound.time_ms && now_ms - records.until_ms < retention_ms;
+    bound.xid.is_none() && undone.iter().any(is_earlier)
 }
 
 /// Undone events that the subscriptions skip need a person only if something else may read their topics.

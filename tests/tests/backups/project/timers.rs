@@ -52,9 +52,11 @@ async fn the_wait_begins_again_after_an_outage_that_the_other_service_noticed_fi
     orders.batch_execute(TIMEOUTS).await?;
 
     server.batch_execute("ALTER DATABASE orders ALLOW_CONNECTIONS true").await?;
-    until(&server, "SELECT active FROM pg_replication_slots WHERE slot_name = 'pillion_orders'").await?;
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
-    assert!(orders.query("SELECT FROM pillion.outbox WHERE type = 'TimedOut'", &[]).await?.is_empty());
+    until(&orders, "SELECT count(*) = 20 FROM pillion.outbox WHERE type = 'TimedOut'").await?;
+    let has_waited =
+        "SELECT bool_and(created_at > backend_start + interval '20 s') FROM pillion.outbox, pg_stat_activity
+        WHERE type = 'TimedOut' AND backend_type = 'walsender' AND datname = 'orders'";
+    assert!(orders.query_one(has_waited, &[]).await?.get::<_, bool>(0));
     Ok(())
 }
 

@@ -66,8 +66,8 @@ fn a_topic_prefix_replaces_the_outboxs_topics_with_a_table_connectors() {
         topics.sort();
         topics
     };
-    assert_eq!(written("--connector"), ["outbox.dead-letter", "prefix outbox.event."]);
-    assert_eq!(written("--connector --event-topic e --dead-letter-topic d"), ["d", "e"]);
+    assert_eq!(written("--connector"), ["__pillion-undone", "outbox.dead-letter", "prefix outbox.event."]);
+    assert_eq!(written("--connector --event-topic e --dead-letter-topic d --system-id 7"), ["d", "e"]);
     assert_eq!(written("--connector --topic-prefix shop"), ["__debezium-heartbeat.shop", "prefix shop."]);
 }
 
@@ -76,7 +76,7 @@ fn only_a_table_connector_may_read_the_topics_that_it_writes() {
     let read = |flags: &str| -> Vec<String> {
         granted(flags).into_iter().filter(|acl| acl.starts_with("READ") && !acl.contains("progress")).collect()
     };
-    assert_eq!(read("--connector --event-topic e"), [""; 0]);
+    assert_eq!(read("--connector --event-topic e"), ["READ on topic __pillion-undone"]);
     assert_eq!(
         read("--connector --topic-prefix shop --event-topic routed --dead-letter-topic d"),
         ["READ on topic routed", "READ on topic prefix shop."]
