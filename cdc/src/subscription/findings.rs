@@ -196,7 +196,7 @@ fn removal(database: &Database<'_>, age_ms: i64) -> String {
 }
 
 /// Moves the waiting events that the restored topics lack out of the workers' reach. Those that a connector publishes again
-/// are then delivered anew, in their order. Waiting for a running handler is bounded by the statement's lock timeout.
+/// are then delivered again, in their order. Waiting for a running handler is bounded by the statement's lock timeout.
 async fn hold(database: &Database<'_>, restore: &Restore, time_ms: i64) -> Result<()> {
     let [table, aside, ids, undone] = ["", "_aside", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
     let ends = literal(&serde_json::json!(restore.ends).to_string());

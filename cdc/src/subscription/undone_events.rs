@@ -48,7 +48,7 @@ fn dismissal_id(database: &Database<'_>) -> String {
     )
 }
 
-/// Forgets the undone events that their sender has published again. A held one has been delivered anew, and a handled one was
+/// Forgets the undone events that their sender has published again. A held one has been delivered again, and a handled one was
 /// skipped as a repeat, so each has its effect once.
 pub(super) async fn forget_repeated(database: &Database<'_>) -> Result<()> {
     let [undone, ids] = [UNDONE_TABLE, "_ids"].map(|suffix| database.name(suffix));
