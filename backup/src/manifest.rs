@@ -1,6 +1,7 @@
 //! A manifest describes one complete backup. It consists of JSON lines in a zstd frame with a checksum: a header, and
 //! then each log followed by its segments. It stays compressed in memory.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 
 use bytes::Bytes;
@@ -49,6 +50,9 @@ pub struct Header {
     /// A notice for each connector whose later events are not retained in the WAL.
     #[serde(default)]
     pub uncovered: Vec<String>,
+    /// By slot, a time after which no event in the backup was committed, in milliseconds since 1970. Release 0.4.0 has none.
+    #[serde(default)]
+    pub published_ms: BTreeMap<String, i64>,
     /// The histories that this one continues, its parent first. `None` if release 0.2.0 began it.
     pub ancestors: Option<Vec<Ancestor>>,
 }

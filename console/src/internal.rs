@@ -137,6 +137,9 @@ pub struct Backups {
     pub interval_ms: u64,
     /// The time of the newest backup at the destination, in milliseconds since 1970.
     pub newest_ms: Option<i64>,
+    /// By slot, a time after which none of its events was committed. It is much earlier if the connector was behind.
+    #[serde(default)]
+    pub published_ms: BTreeMap<String, i64>,
     /// The size of its logs.
     pub bytes: Option<u64>,
     /// The bytes that this process's backups have uploaded.

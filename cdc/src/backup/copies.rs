@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::error::{SlotCopyError, within};
-use crate::config::{ConnectorConfig, SourceMode};
+use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{SlotState, slot_made_at, slot_state};
 use crate::progress::copy_name::{parse, prefix};
@@ -87,6 +87,16 @@ pub fn uses_slot(config: &ConnectorConfig) -> bool {
 /// Whether it fills a gap from its outbox by itself.
 pub fn recovers(config: &ConnectorConfig) -> bool {
     uses_slot(config) && config.kafka.recovers && !config.capture.is_enabled()
+}
+
+/// Whether its progress records how far it has published its outbox.
+pub fn has_anchor(config: &ConnectorConfig) -> bool {
+    uses_slot(config) && config.delivery == Delivery::ExactlyOnce && !config.capture.is_enabled()
+}
+
+/// A time after which no published event was committed. `None` until the connector has read or stored its anchor.
+pub fn published_until_ms(config: &ConnectorConfig) -> Option<i64> {
+    config.status.progress().published_until_ms()
 }
 
 /// Whether its settings let a recovery take the place of the copies. Pruning by a row's own time could delete a row that was

@@ -62,6 +62,11 @@ impl ProgressHeaders {
         self.anchor.get()
     }
 
+    /// A time after which no published row was written.
+    pub(crate) fn published_until_ms(&self) -> Option<i64> {
+        self.anchor.published_until_ms()
+    }
+
     /// Whether the events of this table have had a key, in this run or an earlier one.
     pub(crate) fn has_had_key(&self, table: &str) -> bool {
         self.keys.lock().contains(table)

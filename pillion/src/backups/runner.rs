@@ -262,6 +262,7 @@ impl Runner {
         warnings.append(&mut copies.warnings);
         self.uncovered = self.slots.uncovered(&preview);
         drop(preview);
+        let published_ms = self.slots.published_ms();
         let (pending, slots) = self.slots.begin_cut(&self.source, &copies).await?;
         let entry = Entry { history: note.history.clone(), number: note.number, time_ms: now_ms(), is_manual };
         let cut = pending.finish().await?;
@@ -274,6 +275,7 @@ impl Runner {
             databases,
             recovering: self.slots.recovering(),
             uncovered: self.uncovered.clone(),
+            published_ms,
             ancestors: note.ancestors.clone(),
             bytes: 0,
             uploaded_bytes: 0,
@@ -356,6 +358,7 @@ impl Runner {
         let newest = history.newest_readable(&self.store).await?;
         self.state.send_modify(|status| {
             (status.newest_ms, status.bytes) = newest.as_ref().map(|(time, header)| (*time, header.bytes)).unzip();
+            status.published_ms = newest.as_ref().map(|(_, header)| header.published_ms.clone()).unwrap_or_default();
         });
         self.identities = newest.as_ref().map_or(&note.inherited_databases, |(_, header)| &header.databases).clone();
         let slots =

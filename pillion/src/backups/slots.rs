@@ -3,6 +3,7 @@
 //! Each process bounds the copies of the slots that it streams from, also if it takes no backups.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use pillion_backup::{BackupConfig, now_ms};
 use pillion_broker::internal::backup::{BackupSource, Cut, PendingCut};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::backup::{
-    RestoreSource, SlotCopy, SlotCopyError, copy_slot, drop_copy, is_streaming, list_copies, pause, prefer_table,
-    recovers, restore_source, slot_of_progress_topic, uses_slot,
+    RestoreSource, SlotCopy, SlotCopyError, copy_slot, drop_copy, has_anchor, is_streaming, list_copies, pause,
+    prefer_table, published_until_ms, recovers, restore_source, slot_of_progress_topic, uses_slot,
 };
 use pillion_console::internal::BackupWal;
 use tokio::sync::watch;
@@ -107,6 +108,21 @@ impl Slots {
     /// The slots whose connectors fill a gap by themselves.
     pub(super) fn recovering(&self) -> Vec<String> {
         self.connectors.iter().filter(|it| recovers(&it.config)).map(|it| it.config.slot.clone()).collect()
+    }
+
+    /// By slot, a time after which no published event was committed. A connector that has not read its progress yet is still
+    /// where it was at the newest backup.
+    pub(super) fn published_ms(&self) -> BTreeMap<String, i64> {
+        let mut times = BTreeMap::<String, i64>::new();
+        for Connector { config, .. } in self.connectors.iter().filter(|it| has_anchor(&it.config)) {
+            let former_ms = self.state.borrow().published_ms.get(&config.slot).copied();
+            if let Some(time_ms) = published_until_ms(config).or(former_ms) {
+                // Slots on different servers may have the same name.
+                let earliest = times.entry(config.slot.clone()).or_insert(time_ms);
+                *earliest = time_ms.min(*earliest);
+            }
+        }
+        times
     }
 
     /// The connectors that publish to this broker, or did so at the newest backup.

@@ -85,8 +85,8 @@ pub async fn prune_expired(
 /// cannot be read, it fails if the user has named one and does not force it. Otherwise it continues with a note, and keeps
 /// the rows that a letter could not replace.
 ///
-/// `backup_ms` is the time of the newest backup, if the broker takes backups. A restore needs the rows whose
-/// events that backup may lack.
+/// `backup_ms` is the time up to which the newest backup has the connector's events, if the broker takes backups. A restore
+/// needs the later rows.
 ///
 /// # Errors
 /// The cause and its fix.

@@ -105,7 +105,7 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         let database = one.config.postgres.to_string();
         let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
         let others = Vec::from_iter(others.map(|it| &it.config));
-        let backup_ms = if flags.force { None } else { newest_backup_ms(&flags.connectors, one).await? };
+        let backup_ms = if flags.force { None } else { backed_up_ms(&flags.connectors, one).await? };
         let pruned = prune_on_request(&one.config, &others, options, has_cluster, flags.force, backup_ms).await;
         let report = match pruned.map_err(anyhow::Error::msg) {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
@@ -125,14 +125,15 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
     Ok(())
 }
 
-/// The time of the newest backup, which is 0 before the first. `None` if no backups are configured.
-async fn newest_backup_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Option<i64>> {
+/// The time up to which the newest backup has the connector's events, which is 0 before the first backup.
+/// `None` if no backups are configured.
+async fn backed_up_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Option<i64>> {
     let layers = flags.layers(|_| {});
     if layers.value(config::BACKUP_URL).is_none_or(|url| url.trim().is_empty()) {
         return Ok(None);
     }
     // The running process knows its own backups, and this command may lack the destination's credentials.
-    if let Some(time_ms) = condition::newest_backup_ms(&flags.process(), &one.config).await {
+    if let Some(time_ms) = condition::backed_up_ms(&flags.process(), &one.config).await {
         return Ok(Some(time_ms));
     }
     let refuses = layers.has_defaults_of("0.5");
@@ -142,7 +143,9 @@ async fn newest_backup_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Optio
         if all.iter().all(|history| history.backups.is_empty()) {
             return Ok(Some(0));
         }
-        anyhow::Ok(Some(Selection::default().find(&store, &all)?.1.time_ms))
+        let (_, newest) = Selection::default().find(&store, &all)?;
+        let published_ms = newest.header(&store).await?.published_ms.remove(&one.config.slot);
+        anyhow::Ok(Some(published_ms.unwrap_or(newest.time_ms)))
     };
     let unchecked = "without a check that the newest backup has their events";
     match listed.await {

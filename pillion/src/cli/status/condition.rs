@@ -76,14 +76,12 @@ pub(super) async fn overview(process: &Process, servers: &[String], security: &S
     ConsoleAccess::new(None, &cluster, process).overview().await
 }
 
-/// The time of the newest backup of the process that runs this connector, if its console reports one.
-pub(in crate::cli) async fn newest_backup_ms(process: &Process, config: &ConnectorConfig) -> Option<i64> {
+/// The time up to which the newest backup has this connector's events, if the console of its process reports a backup.
+pub(in crate::cli) async fn backed_up_ms(process: &Process, config: &ConnectorConfig) -> Option<i64> {
     let overview = overview(process, &config.bootstrap_servers, &config.security).await?;
-    overview
-        .backups
-        .as_ref()
-        .filter(|_| overview.connectors.iter().any(|connector| connector.may_be(config)))?
-        .newest_ms
+    let runs_connector = overview.connectors.iter().any(|connector| connector.may_be(config));
+    let backups = overview.backups.as_ref().filter(|_| runs_connector)?;
+    backups.published_ms.get(&config.slot).copied().or(backups.newest_ms)
 }
 
 /// Whether the process's console lists a connector, in any state.

@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::Result;
 use pillion_test_kit::wait_for;
+use pillion_test_postgres::HeldPort;
 
 use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
 use crate::scene::{EVENTS, consume, until};
@@ -43,7 +44,9 @@ async fn an_added_outbox_is_a_critical_problem_only_if_rows_were_skipped() -> Re
                 until_problems(&running, |list| list.contains("gap-accepted") && list.contains("pillion.second"))
                     .await?;
             assert_eq!(running.get("/problemz").await?.status, 503);
-            project.command("outbox audit --repair --connector orders").fail().await?;
+            // The default range reaches the row only if it lies in the period that the gap records.
+            let (status, ..) = project.command("outbox audit --repair --connector orders").output().await?;
+            assert_eq!(status == 0, consume(&running, EVENTS).await?.lines().count() == 4, "{time_of_row}");
             project.command(&printed_command(&problems, "outbox audit")?).succeed().await?;
             project.assert_delivered(&running, 4).await?;
         }
@@ -85,6 +88,30 @@ async fn a_manual_prune_keeps_the_rows_that_no_backup_has() -> Result<()> {
     assert_eq!(orders.query("SELECT FROM pillion.outbox WHERE payload::int > 3", &[]).await?.len(), 3);
     prune.arg("--force").succeed().await?;
     until(&orders, "SELECT count(*) = 0 FROM pillion.outbox").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_manual_prune_keeps_a_backlog_that_was_published_after_the_newest_backup() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.proxy.redirect(HeldPort::any()?.address());
+    project.proxy.cut();
+    project.send(4..=6).await?;
+    project.command("backup now").succeed().await?;
+    fs::rename(project.path("store"), project.path("unmounted"))?;
+    fs::write(project.path("store"), "")?;
+    project.proxy.redirect(super::address(&project.postgres));
+    project.assert_delivered(&running, 6).await?;
+
+    let prune = project.command("outbox prune --connector orders --older-than 0s");
+    let orders = project.orders().await?;
+    prune.succeed().await?;
+    assert_eq!(orders.query("SELECT FROM pillion.outbox WHERE payload::int > 3", &[]).await?.len(), 3);
+    // Without the running process, the command reads the backup itself.
+    let unreachable = format!("ui.listen={}", HeldPort::any()?.address());
+    prune.envs([("BACKUP_URL", "unmounted")]).set([unreachable]).succeed().await?;
+    assert_eq!(orders.query("SELECT FROM pillion.outbox", &[]).await?.len(), 3);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
