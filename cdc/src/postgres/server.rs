@@ -9,6 +9,13 @@ use super::lsn::Lsn;
 use super::url::PostgresUrl;
 use super::walsender::{Walsender, WalsenderError};
 
+/// Returns a row if the server or the database has become read-only. `ALTER DATABASE` does not change an existing session.
+/// A standby is read on purpose, and a setting of the role or of the connection says nothing about the server.
+pub(crate) const IS_READ_ONLY: &str = "SELECT FROM pg_settings WHERE name = 'default_transaction_read_only'
+    AND NOT pg_is_in_recovery() AND source NOT IN ('user', 'database user', 'client', 'session')
+    AND (setting::bool OR EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry
+        WHERE setrole = 0 AND datname = current_database() AND entry ~* '^default_transaction_read_only=(on|t|y|1)'))";
+
 /// For each step up to the server's acceptance of START_REPLICATION. Starting can take long when the slot's position
 /// lies far behind.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use pillion_trace_context::causes;
 use tokio::time::{Instant, timeout};
 
+use crate::postgres::server::IS_READ_ONLY;
 use crate::postgres::{Control, ControlError, PostgresUrl, ask};
 use crate::status::Status;
 
@@ -17,13 +18,6 @@ pub(super) const SWITCHED: &str = "the server is read-only, and the address now 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The longest wait for the former server's last changes.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(300);
-
-/// Returns a row if the server or the database has become read-only. `ALTER DATABASE` does not change an existing session.
-/// A standby is read on purpose, and a setting of the role or of the connection says nothing about the server.
-const IS_READ_ONLY: &str = "SELECT FROM pg_settings WHERE name = 'default_transaction_read_only'
-    AND NOT pg_is_in_recovery() AND source NOT IN ('user', 'database user', 'client', 'session')
-    AND (setting::bool OR EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry
-        WHERE setrole = 0 AND datname = current_database() AND entry ~* '^default_transaction_read_only=(on|t|y|1)'))";
 
 /// Ends the other sessions of pillion's role, such as those of timers and subscriptions, which may still be able to write.
 const END_SESSIONS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity

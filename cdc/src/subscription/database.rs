@@ -9,14 +9,15 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::config::SubscriptionConfig;
-use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
+use super::error::{Result, SubscriptionError};
 use super::schema::{
     self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TYPE_FUNCTIONS, TYPE_SEQUENCE,
     TYPE_TABLES, TYPES_REVISION, UNDONE_REVISION, UNDONE_TABLE,
 };
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::{identifier, literal, shell_word};
+use crate::postgres::server::IS_READ_ONLY;
 use crate::postgres::{Control, ControlError, ask};
 use crate::setup::service::is_project_schema;
 
@@ -142,6 +143,14 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
+    /// Fails if the database has become read-only, as in a planned switch. The next connection may reach the new primary.
+    pub(super) async fn require_writable(&self) -> Result<()> {
+        match self.value(&format!("SELECT to_json(EXISTS ({IS_READ_ONLY}))")).await? {
+            true => Err(read_only(self.config)),
+            false => Ok(()),
+        }
+    }
+
     /// Fails unless the objects for event types are installed.
     pub(super) fn require_types(&self) -> Result<()> {
         self.require_setup(self.has_types)
@@ -220,7 +229,7 @@ impl<'a> Database<'a> {
         let query = "SELECT json_build_array(current_setting('server_encoding'), current_setting('transaction_read_only')::bool)";
         let (encoding, is_read_only): (String, bool) = database.value(query).await?;
         match encoding.as_str() {
-            _ if is_read_only => Err(Unavailable(format!("{} is read-only; connect to the primary", config.postgres))),
+            _ if is_read_only => Err(read_only(config)),
             "UTF8" => Ok(database),
             other => Err(Fatal(format!(
                 "database {} has the encoding {other}, which cannot store every event; use a database with UTF8",
@@ -280,6 +289,10 @@ impl<'a> Database<'a> {
             None => Ok(objects),
         }
     }
+}
+
+fn read_only(config: &SubscriptionConfig) -> SubscriptionError {
+    Unavailable(format!("{} is read-only; connect to the primary", config.postgres))
 }
 
 async fn bounded<T>(profile: &Profile, request: impl Future<Output = Result<T, ControlError>>) -> Result<T> {

@@ -51,6 +51,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
     loop {
         let before = activity();
         let started = Instant::now();
+        database.require_writable().await?;
         // No handler can have failed while the table was empty.
         if !was_idle {
             database.value::<u64>(&record_failures).await?;

@@ -26,8 +26,8 @@ use crate::undone::UndoneError;
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval of the check for the findings of a recovery whose connector is in another process.
-const FINDINGS_INTERVAL: Duration = Duration::from_secs(5);
+/// The interval of the checks for a planned switch, and for the findings of a recovery whose connector is in another process.
+const SLOW_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest interval of the token's check. It is a quarter of the time since the last event.
 const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// An unchanged position is committed again before the cluster can expire it.
@@ -250,18 +250,20 @@ impl Session<'_> {
 
     /// This also notices an unreachable cluster, which the consumer retries without an error.
     async fn watch_topics(&self, topics: &Topics, findings: &Findings) -> Result<Infallible> {
-        let (mut interval, mut findings_checked) = (CHECK_INTERVAL, Instant::now());
+        let (mut interval, mut last_slow_check) = (CHECK_INTERVAL, Instant::now());
         loop {
             sleep(interval).await;
             let started = Instant::now();
             if topics.have_changed(&self.client.admin()).await? {
                 self.topics_changed.cancel();
             }
-            if findings_checked.elapsed() >= FINDINGS_INTERVAL {
+            // A person may be recovering a failed connector, and starts the workers soon after it has resumed.
+            if last_slow_check.elapsed() >= SLOW_CHECK_INTERVAL || !self.config.senders.are_publishing() {
+                self.database.require_writable().await?;
                 if findings.have_changed(&self.client).await? {
                     self.topics_changed.cancel();
                 }
-                findings_checked = Instant::now();
+                last_slow_check = Instant::now();
             }
             // A large cluster is listed less often.
             interval = (started.elapsed() * 50).clamp(CHECK_INTERVAL, CHECK_INTERVAL * 10);

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use anyhow::Result;
 use pillion_test_kit::wait_for;
 use pillion_test_postgres::Server;
+use pillion_tests::proxy::Proxy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -145,6 +146,25 @@ async fn every_part_follows_a_switch_from_read_only_databases() -> Result<()> {
     project.send(4..=4).await?;
     project.execute(&timer(5)).await?;
     project.assert_delivered(&running, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_without_a_connector_follows_a_switch_from_a_read_only_database() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let receiver = Proxy::raw(address(&project.postgres)).await?;
+    project.delete_section("connector.payments")?;
+    let url = format!("postgresql://relay@{}/payments", receiver.address());
+    project.edit("pillion.toml", "${env:PAYMENTS_DATABASE_URL}", &url)?;
+    let _running = project.run_with_history().await?;
+
+    let promoted = project.copy_server().await?;
+    project.execute("ALTER DATABASE payments SET default_transaction_read_only = on").await?;
+    receiver.redirect(address(&promoted));
+    project.send(4..=4).await?;
+    let payments = promoted.connect_to("payments").await?;
+    until(&payments, "SELECT count(*) = 4 FROM pillion.received_events").await?;
+    let sessions = "SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = 'payments' AND usename = 'relay'";
+    until(&project.orders().await?, sessions).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
