@@ -157,7 +157,7 @@ pub mod internal {
 
     /// Filling a gap from the outbox table.
     pub mod recovery {
-        pub use crate::connector::recovery::{Doubt, Plan, RecoveryError, keep_undone, plan, recover};
+        pub use crate::connector::recovery::{Doubt, Plan, RecoveryError, keep_undone, plan, recover, undo_since};
     }
 
     /// The checks that decide whether a service may start.

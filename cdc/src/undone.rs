@@ -6,7 +6,7 @@
 //!
 //! Entries name records by position. An event that is committed again under the same id is another record, and is delivered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use pillion_client::{AdminError, Client, ConsumedRecord, ErrorCode, Offset, ProducerConfig, ProducerRecord};
@@ -19,7 +19,8 @@ use crate::config::{ConnectorConfig, TopicCreation};
 use crate::publish::{KafkaCluster, progress_topic};
 use crate::readback::{Extent, ReadError, TopicReader};
 
-/// The name of the topic. It is compacted, and each entry has its own key, so no entry expires.
+/// The name of the topic. It is compacted, and each entry has its own key, so no entry expires. Readers ignore the
+/// entries whose records have expired.
 pub const TOPIC: &str = "__pillion-undone";
 const VERSION: u32 = 1;
 /// The most ranges in one entry, which keeps its record below 100 KB.
@@ -141,20 +142,38 @@ pub(crate) async fn read(client: &Client, mut visit: impl FnMut(Entry)) -> Resul
     Ok(end)
 }
 
-/// The undone records of the topics that exist now.
+/// The undone records that their topics still retain. A recovery limits their number.
 pub(crate) async fn current_records(client: &Client) -> Result<Vec<Records>, UndoneError> {
-    let mut all = Vec::new();
-    let collect = |entry: Entry| {
+    if end(client).await? == 0 {
+        return Ok(Vec::new());
+    }
+    let topics = client.admin().list_topics().await?;
+    let exists =
+        |it: &Records| topics.iter().any(|topic| topic.name == it.topic && topic.topic_id.to_string() == it.topic_id);
+    let mut names = BTreeSet::new();
+    read_records(client, |records| names.extend(exists(&records).then_some(records.topic))).await?;
+    let mut extents = BTreeMap::new();
+    for name in names {
+        let extent = Extent::of(client, &name).await?;
+        extents.insert(name, extent.0);
+    }
+
+    let has_expired = |records: &Records| {
+        let mut logs = extents.get(&records.topic).into_iter().flatten();
+        logs.any(|(partition, offsets)| *partition == records.partition && offsets.start >= records.span().end)
+    };
+    let mut current = Vec::new();
+    read_records(client, |records| current.extend(Some(records).filter(|it| exists(it) && !has_expired(it)))).await?;
+    Ok(current)
+}
+
+async fn read_records(client: &Client, mut visit: impl FnMut(Records)) -> Result<(), UndoneError> {
+    let visit_entry = |entry: Entry| {
         if let Finding::Records(records) = entry.finding {
-            all.push(records);
+            visit(records);
         }
     };
-    read(client, collect).await?;
-    if !all.is_empty() {
-        let topics = client.admin().list_topics().await?;
-        all.retain(|it| topics.iter().any(|topic| topic.name == it.topic && topic.topic_id.to_string() == it.topic_id));
-    }
-    Ok(all)
+    read(client, visit_entry).await.map(drop)
 }
 
 /// Stores the findings durably, and creates the topic if it is missing.

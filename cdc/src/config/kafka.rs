@@ -52,6 +52,8 @@ pub struct KafkaOptions {
     pub(crate) recovers: bool,
     /// `undone.events=skip`.
     pub(crate) skips_undone: bool,
+    /// The time of `pillion recover --undone-since`, in milliseconds since 1970.
+    pub(crate) undone_since_ms: Option<i64>,
     /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
     pub(crate) configured: Vec<(String, Vec<crate::postgres::TableName>)>,
     /// See [`set_connector_name`].
@@ -158,6 +160,7 @@ impl Default for KafkaOptions {
             declared_topics: Default::default(),
             recovers: false,
             skips_undone: false,
+            undone_since_ms: None,
             configured: Vec::new(),
             connector_name: None,
             has_named_slot: false,

@@ -94,8 +94,10 @@ impl Findings {
         database.require_undone()?;
 
         let table = database.name(UNDONE_TABLE);
-        let applied: BTreeSet<String> =
-            database.value(&format!("SELECT to_json(ARRAY(SELECT hash FROM {table} WHERE state = 'applied'))")).await?;
+        let ids = Vec::from_iter(entries.iter().map(|entry| literal(&entry.id))).join(", ");
+        let query =
+            format!("SELECT to_json(ARRAY(SELECT hash FROM {table} WHERE state = 'applied' AND hash IN ({ids})))");
+        let applied: BTreeSet<String> = database.value(&query).await?;
         for entry in entries.into_iter().filter(|entry| !applied.contains(&entry.id)) {
             match &entry.finding {
                 Finding::Records(records) => {

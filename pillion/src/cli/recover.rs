@@ -2,12 +2,13 @@
 
 use std::io::{self, Write};
 use std::path::Path;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use pillion_broker::internal::backup::Restore;
 use pillion_broker::{Broker, RunningBroker};
-use pillion_cdc::internal::recovery::{self, Plan};
+use pillion_cdc::internal::recovery::{self, Doubt, Plan};
 use pillion_cdc::internal::{Activity, activity};
 use pillion_cdc::{ConnectorConfig, Delivery};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use super::confirmation::confirm;
 use super::connectors::{Chosen, ConnectorsFlags};
 use super::process::{self, Kind};
 use super::status::condition::recorded;
-use super::text::{counted, escaped, write_json};
+use super::text::{ago, counted, escaped, time_or_age, write_json};
 use crate::backups::empty;
 use crate::backups::restored::Restored;
 use crate::config::{Configuration, Parts};
@@ -46,6 +47,9 @@ pub(super) struct Arguments {
     /// Let subscriptions deliver the events whose transactions the database has lost
     #[arg(long)]
     keep_undone: bool,
+    /// Let subscriptions skip the events since this time whose rows the outbox lacks. Name the time to which you restored the database
+    #[arg(long, value_name = "TIME", value_parser = time_or_age, conflicts_with = "keep_undone")]
+    undone_since: Option<i64>,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -62,6 +66,14 @@ impl Arguments {
         }
         if self.keep_undone {
             chosen.iter_mut().for_each(|one| recovery::keep_undone(&mut one.config));
+        }
+        if let Some(time_ms) = self.undone_since {
+            let [one] = &mut chosen[..] else {
+                bail!("--undone-since applies to one database; name it with --connector")
+            };
+            ensure!(!one.config.capture.is_enabled(), "--undone-since needs a connector that reads an outbox");
+            ensure!(time_ms <= ago(Duration::ZERO), "the time of --undone-since is in the future");
+            recovery::undo_since(&mut one.config, time_ms);
         }
         process::run(Kind::Tool, async {
             // An empty directory stays empty until a plan is accepted, so that it can still be restored.
@@ -164,26 +176,15 @@ impl Arguments {
     ) -> Result<Value> {
         let mut out: Box<dyn Write> = if self.json { Box::new(io::stderr()) } else { Box::new(io::stdout()) };
         let mut plan = recovery::plan(config).await?;
-        if let Some(found @ Plan { cause, missing_rows, doubts, .. }) = &plan {
-            writeln!(out, "connector {name}: {}", escaped(cause))?;
-            if config.capture.is_enabled() {
-                writeln!(out, "Plan: resume from the slot, and resynchronize the tables.")?;
-            } else {
-                writeln!(
-                    out,
-                    "Plan: publish {} from the table, and resume after them.",
-                    counted(*missing_rows, "row")
-                )?;
-            }
-            if found.undone_events > 0 {
-                let events = counted(found.undone_events, "published event");
-                writeln!(
-                    out,
-                    "The database lacks {events}, which the subscriptions will skip. --keep-undone prevents that."
-                )?;
-            }
+        ensure!(
+            self.undone_since.is_none() || plan.as_ref().is_some_and(|plan| plan.undone_events > 0),
+            "{}",
+            without_undone_events(plan.as_ref())
+        );
+        if let Some(found @ Plan { doubts, .. }) = &plan {
+            writeln!(out, "connector {name}: {}", escaped(&found.cause))?;
+            write_plan(&mut out, found, config)?;
             let shown = found.cautions();
-            shown.iter().try_for_each(|risk| writeln!(out, "Caution: {}.", escaped(risk)))?;
             if !self.dry_run {
                 confirm(self.yes)?;
                 if let Some(broker) = stand_in {
@@ -230,6 +231,34 @@ impl Arguments {
             );
         }
         "it continues where the topics end, so there is no gap to fill".to_owned()
+    }
+}
+
+fn write_plan(out: &mut impl Write, plan: &Plan, config: &ConnectorConfig) -> io::Result<()> {
+    if config.capture.is_enabled() {
+        writeln!(out, "Plan: resume from the slot, and resynchronize the tables.")?;
+    } else {
+        writeln!(out, "Plan: publish {} from the table, and resume after them.", counted(plan.missing_rows, "row"))?;
+    }
+    if plan.undone_events > 0 {
+        let events = counted(plan.undone_events, "published event");
+        writeln!(out, "The database lacks {events}, which the subscriptions will skip. --keep-undone prevents that.")?;
+    }
+    plan.cautions().iter().try_for_each(|caution| writeln!(out, "Caution: {}.", escaped(caution)))
+}
+
+/// The reason for refusing `--undone-since`. After a recovery, the flag could no longer be used.
+fn without_undone_events(plan: Option<&Plan>) -> String {
+    let Some(plan) = plan else {
+        return "--undone-since applies only during a recovery, and this connector has no gap".to_owned();
+    };
+    match plan.doubts.iter().find(|doubt| matches!(doubt, Doubt::UnclearLosses(_))) {
+        Some(doubt) => format!("nothing was changed: {doubt}"),
+        None => {
+            "nothing was changed, because no event since the time of --undone-since lacks its row. Check the time and \
+                 its zone, or use --keep-undone if no event is undone"
+                .to_owned()
+        }
     }
 }
 

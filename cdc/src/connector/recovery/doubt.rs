@@ -49,9 +49,14 @@ pub enum Doubt {
     ReplacedTables,
     /// The database has lost commits, and their events cannot all be listed, for this reason.
     #[error(
-        "subscriptions may deliver events that the database has lost, which cannot all be identified because {0} (see docs/failover.md#if-pillion-cannot-list-the-undone-events)"
+        "subscriptions may deliver events that the database has lost, which cannot all be identified because {0} (see --undone-since in docs/failover.md#if-pillion-cannot-list-the-undone-events)"
     )]
     UnclearLosses(String),
+    /// The events since this time lack their rows, but the server does not report where the loss begins.
+    #[error(
+        "the events since {0} count as undone only because their rows are missing. If the service has deleted some of those rows itself, give `pillion recover` the time at which the loss began with --undone-since"
+    )]
+    UnprovenLosses(String),
     /// This table lacks the row with this id.
     #[error("{0} lacks published event {1}, so rows are being deleted, or this is a clone or a restored database")]
     MissingWitness(String, String),
@@ -65,6 +70,7 @@ impl Doubt {
     pub(super) fn may_skip_rows(&self) -> bool {
         use Doubt::{
             BegunByPerson, Messages, Moved, NoProgress, NoWitness, OldBackup, RepeatedLoss, StaleBroker, UnclearLosses,
+            UnprovenLosses,
         };
         !matches!(
             self,
@@ -77,6 +83,7 @@ impl Doubt {
                 | RepeatedLoss
                 | StaleBroker
                 | UnclearLosses(_)
+                | UnprovenLosses(_)
         )
     }
 }

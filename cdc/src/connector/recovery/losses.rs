@@ -1,13 +1,14 @@
 //! Finds the connector's records whose transactions the database has lost, so that subscriptions can skip them.
 //!
 //! A record whose row is missing may also have been pruned or deleted, or belong to another sender. It counts as undone only
-//! if this connector wrote it after the point at which the histories fork, and the outbox keeps its rows.
+//! if this connector wrote it after the point at which the histories fork. A promoted server reports that point, or a person
+//! states it. Otherwise the newest surviving row suggests it, and a person must confirm the result.
 
 use std::collections::{BTreeSet, HashSet};
 
 use pillion_client::{ConsumedRecord, Offset};
 
-use super::bound::{CLOCK_MARGIN_MS, COMMIT_MS};
+use super::bound::CLOCK_MARGIN_MS;
 use super::diagnosis::Diagnosis;
 use super::error::Result;
 use super::outbox::Outbox;
@@ -19,7 +20,7 @@ use crate::publish::authorship;
 use crate::readback::{Extent, TopicReader};
 use crate::undone::{self, ENTRY_RANGES_MAX, Finding, Records};
 
-/// The most ranges of offsets in one recovery. Each subscription keeps them in memory.
+/// The most ranges of offsets that all recoveries together may list in the retained records. Subscriptions keep them in memory.
 const RANGES_MAX: usize = 50_000;
 /// The number of records whose rows one query looks for.
 const LOOKUP_RECORDS: usize = 10_000;
@@ -34,6 +35,23 @@ pub(super) struct Losses {
     examples: Vec<String>,
     /// The reason why other events may be undone too, although they are delivered.
     pub(super) unclear: Option<String>,
+    /// The time of the first newly listed event, if only the missing rows show that the loss began before it.
+    unproven_since_ms: Option<i64>,
+    /// Whether the rows of events before the fork are missing too.
+    lacks_earlier_rows: bool,
+    /// The number of ranges, including those of earlier recoveries.
+    ranges: usize,
+}
+
+/// The point at which the database's history leaves the published one, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fork {
+    /// A person has named the time.
+    Stated(i64),
+    /// The server has replayed its last commit of the former history at this time.
+    Replayed(i64),
+    /// The loss began at this time or later.
+    NotBefore(i64),
 }
 
 /// The times that decide about a record, in milliseconds since 1970.
@@ -87,18 +105,40 @@ impl Times {
     }
 }
 
+impl Fork {
+    /// `None` if nothing shows where the loss begins. `replayed_ms` is the result of [`last_replayed_ms`].
+    async fn find(outbox: &Outbox<'_>, diagnosis: &Diagnosis, replayed_ms: Option<i64>) -> Result<Option<Self>> {
+        let bound = diagnosis.assessment.bound;
+        let reached_ms = bound.xid.map(|_| bound.time_ms);
+        // A later time is that of a crash recovery since the promotion.
+        Ok(match replayed_ms.filter(|time_ms| *time_ms <= bound.published_ms && diagnosis.has_forked) {
+            Some(time_ms) => Some(Self::Replayed(time_ms.max(reached_ms.unwrap_or(time_ms)))),
+            None => outbox.last_time_before(bound.published_ms).await?.max(reached_ms).map(Self::NotBefore),
+        })
+    }
+
+    /// `pruned_ms` is the time before which rows may have been pruned, which does not matter if a person has named the fork.
+    fn times(self, pruned_ms: i64) -> Times {
+        match self {
+            Self::Stated(fork_ms) => Times { fork_ms, pruned_ms: pruned_ms.min(fork_ms) },
+            Self::Replayed(fork_ms) | Self::NotBefore(fork_ms) => Times { fork_ms, pruned_ms },
+        }
+    }
+}
+
 impl Losses {
     /// Searches the topics. It needs a connection without an open transaction.
     pub(super) async fn find(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Self> {
         let Attempt { config, control, client, .. } = attempt;
         let unclear = |reason: &str| Ok(Self::unlisted(reason));
         let Some(stored) = &diagnosis.stored else { return Ok(Self::default()) };
+        let stated = config.kafka.undone_since_ms.map(Fork::Stated);
         if config.router.event_timestamp.is_some() {
             return unclear("table.field.event.timestamp hides when they were committed");
         }
-        if diagnosis.anchor.as_ref().is_some_and(Anchor::has_events_without_rows)
-            || DatabaseNote::EventsWithoutRows.load(control, &config.slot).await? > 0
-        {
+        let has_events_without_rows = diagnosis.anchor.as_ref().is_some_and(Anchor::has_events_without_rows)
+            || DatabaseNote::EventsWithoutRows.load(control, &config.slot).await? > 0;
+        if has_events_without_rows && stated.is_none() {
             return unclear("the service deletes outbox rows or emits logical messages");
         }
         let Some(mut producers) = authorship::producer_ids(client, &stored.topic).await.filter(|ids| !ids.is_empty())
@@ -109,33 +149,23 @@ impl Losses {
 
         let replayed_ms = last_replayed_ms(attempt).await;
         let outbox = Outbox::open(attempt, None).await?;
-        let bound = diagnosis.assessment.bound;
-        // A later time is that of a restart since the promotion.
-        let replayed_ms =
-            replayed_ms.filter(|time_ms| *time_ms <= bound.published_ms + COMMIT_MS && diagnosis.has_forked);
-        let survivor_ms = match replayed_ms {
-            None => outbox.last_time_before(bound.published_ms).await?,
-            known => known,
-        };
-        let Some(fork_ms) = survivor_ms.max(bound.xid.map(|_| bound.time_ms)) else {
+        let Some(fork) = stated.or(Fork::find(&outbox, diagnosis, replayed_ms).await?) else {
             outbox.client.batch_execute("COMMIT").await?;
             return unclear("the outbox has no earlier row that shows where the loss begins");
         };
         let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
-        let times = Times { fork_ms, pruned_ms: outbox.now_ms.saturating_sub(retention_ms) };
 
         let known = undone::current_records(client).await?;
         let mut search = Search {
             attempt,
             outbox: &outbox,
             producers,
-            known,
-            times,
-            published_ms: bound.published_ms,
-            has_deleted_rows: false,
+            times: fork.times(outbox.now_ms.saturating_sub(retention_ms)),
+            published_ms: diagnosis.assessment.bound.published_ms,
             last_present_ms: i64::MIN,
-            first_undone_ms: i64::MAX,
-            losses: Self::default(),
+            first_undone_ms: None,
+            losses: Self { ranges: known.iter().map(|records| records.ranges.len()).sum(), ..Self::default() },
+            known,
         };
         for topic in client.admin().list_topics().await? {
             if topic.name != config.dead_letter_topic && stored.topics().any(|own| own == topic.name) {
@@ -143,13 +173,24 @@ impl Losses {
             }
         }
         outbox.client.batch_execute("COMMIT").await?;
+        Ok(search.losses.conclude(fork, search.first_undone_ms, search.last_present_ms))
+    }
+
+    /// Checks a search's list against the fork. The times are those of the first newly listed record, and of the last record
+    /// whose row is present.
+    fn conclude(self, fork: Fork, first_undone_ms: Option<i64>, last_present_ms: i64) -> Self {
         // A loss takes only the last commits. Without the server's own time, an equal one may be the same transaction's.
-        let precedes_survivor = search.first_undone_ms < search.last_present_ms
-            || search.first_undone_ms == search.last_present_ms && replayed_ms.is_none();
-        if search.has_deleted_rows || precedes_survivor {
-            return Ok(Self::unlisted("the outbox also lacks the rows of earlier events"));
+        let precedes_survivor = first_undone_ms.is_some_and(|first_ms| {
+            first_ms < last_present_ms || first_ms == last_present_ms && matches!(fork, Fork::NotBefore(_))
+        });
+        match fork {
+            Fork::Stated(_) => self,
+            _ if self.lacks_earlier_rows || precedes_survivor => {
+                Self::unlisted("the outbox also lacks the rows of earlier events")
+            }
+            Fork::Replayed(_) => self,
+            Fork::NotBefore(_) => Self { unproven_since_ms: first_undone_ms, ..self },
         }
-        Ok(search.losses)
     }
 
     /// The result if no event can be listed, for this reason.
@@ -157,16 +198,24 @@ impl Losses {
         Self { unclear: Some(reason.to_owned()), ..Self::default() }
     }
 
-    /// The doubt that leaves the decision to a person.
-    pub(super) fn doubt(&self) -> Option<Doubt> {
-        self.unclear.clone().map(Doubt::UnclearLosses)
+    /// The doubts that leave the decision to a person.
+    pub(super) fn doubts(&self) -> impl Iterator<Item = Doubt> {
+        let unproven = self.unproven_since_ms.map(|time_ms| {
+            let time = jiff::Timestamp::from_millisecond(time_ms).unwrap_or_default();
+            Doubt::UnprovenLosses(time.to_string())
+        });
+        self.unclear.clone().map(Doubt::UnclearLosses).into_iter().chain(unproven)
     }
 
-    /// Whether a doubt only says that the database was restored. Once a person has confirmed that, and all of the restore's
+    /// Whether a doubt only says that the database has lost commits. Once a person has confirmed that, and all of their
     /// events are listed, nothing remains to be reported.
     pub(super) fn explains(&self, doubt: &Doubt) -> bool {
-        let is_of_restore = matches!(doubt, Doubt::Rewound | Doubt::MissingWitness(..) | Doubt::Moved(..));
-        is_of_restore && self.count > 0 && self.unclear.is_none()
+        let is_complete = self.count > 0 && self.unclear.is_none() && !self.lacks_earlier_rows;
+        match doubt {
+            Doubt::UnprovenLosses(_) => true,
+            Doubt::Rewound | Doubt::MissingWitness(..) | Doubt::Moved(..) => is_complete,
+            _ => false,
+        }
     }
 
     pub(super) fn records(&self) -> &[Records] {
@@ -196,27 +245,30 @@ impl Losses {
     /// Adds a record. `follows_undone` means that the partition's previous record was added too.
     fn add(&mut self, (topic, topic_id): (&str, &str), record: &Seen, follows_undone: bool) -> bool {
         let is_same_log = |records: &Records| records.topic == topic && records.partition == record.partition;
-        let ranges: usize = self.records.iter().map(|records| records.ranges.len()).sum();
         match self.records.last_mut().filter(|records| is_same_log(records)) {
             Some(records) if follows_undone => {
                 records.ranges.last_mut().into_iter().for_each(|(_, last)| *last = record.offset);
                 records.until_ms = records.until_ms.max(record.time_ms);
             }
-            _ if ranges >= RANGES_MAX => {
+            _ if self.ranges >= RANGES_MAX => {
                 self.unclear = Some("they are too many to be listed".to_owned());
                 return false;
             }
             Some(records) if records.ranges.len() < ENTRY_RANGES_MAX => {
                 records.ranges.push((record.offset, record.offset));
                 records.until_ms = records.until_ms.max(record.time_ms);
+                self.ranges += 1;
             }
-            _ => self.records.push(Records {
-                topic: topic.to_owned(),
-                topic_id: topic_id.to_owned(),
-                partition: record.partition,
-                ranges: vec![(record.offset, record.offset)],
-                until_ms: record.time_ms,
-            }),
+            _ => {
+                self.records.push(Records {
+                    topic: topic.to_owned(),
+                    topic_id: topic_id.to_owned(),
+                    partition: record.partition,
+                    ranges: vec![(record.offset, record.offset)],
+                    until_ms: record.time_ms,
+                });
+                self.ranges += 1;
+            }
         }
         self.count_event(record);
         true
@@ -238,11 +290,10 @@ struct Search<'a> {
     known: Vec<Records>,
     times: Times,
     published_ms: i64,
-    has_deleted_rows: bool,
     /// The latest commit time among the connector's records whose rows are present.
     last_present_ms: i64,
     /// The earliest commit time among the newly listed records.
-    first_undone_ms: i64,
+    first_undone_ms: Option<i64>,
     losses: Losses,
 }
 
@@ -291,11 +342,13 @@ impl Search<'_> {
             let verdict = self.times.verdict(record.time_ms, row);
             match verdict {
                 Verdict::Undone if record.is_listed => self.losses.count_event(record),
-                Verdict::Undone => self.first_undone_ms = self.first_undone_ms.min(record.time_ms),
+                Verdict::Undone => {
+                    self.first_undone_ms = Some(self.first_undone_ms.unwrap_or(i64::MAX).min(record.time_ms));
+                }
                 Verdict::Valid if row == Row::Present && record.id.is_some() && !record.is_listed => {
                     self.last_present_ms = self.last_present_ms.max(record.time_ms);
                 }
-                Verdict::Deleted if !record.is_listed => self.has_deleted_rows = true,
+                Verdict::Deleted if !record.is_listed => self.losses.lacks_earlier_rows = true,
                 Verdict::Expired if !record.is_listed => {
                     self.losses.unclear = Some("some of them are older than outbox.retention.ms".to_owned());
                 }
@@ -340,6 +393,34 @@ mod tests {
                 .map(|row| Times { fork_ms, pruned_ms }.verdict(100, row));
             assert_eq!(String::from_iter(verdicts.map(letter)), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn a_list_needs_a_person_unless_the_server_or_a_person_has_named_the_fork() {
+        let doubt = |fork, lacks_earlier_rows, last_present_ms| {
+            let losses = Losses { lacks_earlier_rows, ..Losses::default() }.conclude(fork, Some(100), last_present_ms);
+            match losses.doubts().next() {
+                None => "none",
+                Some(Doubt::UnprovenLosses(_)) => "unproven",
+                Some(_) => "unlisted",
+            }
+        };
+        // Each row has the results for an outbox that keeps its rows, for earlier missing rows, and for a later present row.
+        for (fork, expected) in [
+            (Fork::Stated(50), ["none", "none", "none"]),
+            (Fork::Replayed(50), ["none", "unlisted", "unlisted"]),
+            (Fork::NotBefore(50), ["unproven", "unlisted", "unlisted"]),
+        ] {
+            assert_eq!([doubt(fork, false, 40), doubt(fork, true, 40), doubt(fork, false, 110)], expected, "{fork:?}");
+        }
+    }
+
+    #[test]
+    fn the_ranges_of_earlier_recoveries_count_towards_the_limit() {
+        let mut losses = Losses { ranges: RANGES_MAX - 1, ..Losses::default() };
+        let record = |offset| Seen { partition: 0, offset, time_ms: 0, id: None, is_listed: false };
+        assert!(losses.add(("t", "id"), &record(1), false) && losses.add(("t", "id"), &record(2), true));
+        assert!(!losses.add(("t", "id"), &record(4), false) && losses.unclear.is_some());
     }
 
     #[test]

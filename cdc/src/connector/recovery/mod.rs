@@ -216,6 +216,7 @@ impl<'a> Attempt<'a> {
     /// Lists the undone events if the subscriptions are to skip them, and adds a doubt if the list may be incomplete.
     async fn find_losses(&self, diagnosis: &mut Diagnosis, lineage: &Lineage) -> Result<Option<Losses>> {
         let losses = match lineage {
+            _ if self.config.kafka.undone_since_ms.is_some() => Box::pin(Losses::find(self, diagnosis)).await?,
             _ if !self.config.kafka.skips_undone => return Ok(None),
             Lineage::Rewound(_) => Box::pin(Losses::find(self, diagnosis)).await?,
             Lineage::Unclear if diagnosis.assessment.has_lost_commits => {
@@ -223,7 +224,7 @@ impl<'a> Attempt<'a> {
             }
             _ => return Ok(None),
         };
-        diagnosis.assessment.doubts.extend(losses.doubt());
+        diagnosis.assessment.doubts.extend(losses.doubts());
         Ok(Some(losses))
     }
 
@@ -374,6 +375,11 @@ fn require_consent(diagnosis: &Diagnosis, accepted: &[Doubt], lineage: &Lineage)
 /// Makes a recovery leave the undone events to the subscriptions, whatever `undone.events` is.
 pub fn keep_undone(config: &mut ConnectorConfig) {
     config.kafka.skips_undone = false;
+}
+
+/// Makes a recovery list the connector's events since this time as undone, unless the outbox has their rows.
+pub fn undo_since(config: &mut ConnectorConfig, time_ms: i64) {
+    config.kafka.undone_since_ms = Some(time_ms);
 }
 
 async fn commit(mut publisher: impl Publisher, progress: &Progress) -> Result<()> {

@@ -235,6 +235,8 @@ impl Project {
     /// A promoted copy of the server as it is now.
     async fn copy_server(&self) -> Result<Server> {
         let copy = self.postgres.standby("copy", &[]).await?;
+        // Like any standby that has run for a while, the copy replays a commit.
+        self.execute("COMMENT ON DATABASE postgres IS 'copied'").await?;
         copy.catch_up_with(&self.postgres).await?;
         copy.promote().await?;
         Ok(copy)

@@ -48,16 +48,28 @@ impl Project {
         self.run().await
     }
 
+    /// Stops pillion, restores the dump of orders, and starts pillion again.
+    async fn restore_orders(&self, running: Running) -> Result<Running> {
+        self.stop(running).await?;
+        self.drop_database("orders").await?;
+        self.restore_dump("orders").await?;
+        self.run().await
+    }
+
+    /// The server's present time, as the option of `pillion recover`.
+    async fn undone_since_now(&self) -> Result<String> {
+        let query = r#"SELECT to_char(clock_timestamp() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')"#;
+        let time: String = self.orders().await?.query_one(query, &[]).await?.get(0);
+        Ok(format!("--connector orders --undone-since {time}"))
+    }
+
     /// Restores only the database of orders to a dump that lacks events 100 and 101, which wait for a worker.
     async fn undo_deploy(&self, running: Running, meanwhile: &str) -> Result<Running> {
         self.dump("orders").await?;
         self.send(100..=101).await?;
         self.until_received(&running, 101).await?;
         self.payments().await?.batch_execute(meanwhile).await?;
-        self.stop(running).await?;
-        self.drop_database("orders").await?;
-        self.restore_dump("orders").await?;
-        self.run().await
+        self.restore_orders(running).await
     }
 
     /// Runs the recovery that the problem advises.
@@ -243,26 +255,80 @@ async fn a_person_decides_if_the_service_deletes_its_rows() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_removes_no_valid_event_whose_row_was_deleted_just_before_it() -> Result<()> {
-    let mut project = Project::new(TEN_SLOTS, "backup.url = ''").await?;
-    let running = project.run().await?;
-    project.send(1..=3).await?;
-    project.assert_delivered(&running, 3).await?;
-    project.until_anchored(&running).await?;
-    let standby = project.postgres.standby("next", &[]).await?;
+    // A restarted server does not report its last replayed commit.
+    for is_restarted in [false, true] {
+        let mut project = Project::new(TEN_SLOTS, "backup.url = ''").await?;
+        let running = project.run().await?;
+        project.send(1..=3).await?;
+        project.assert_delivered(&running, 3).await?;
+        project.until_anchored(&running).await?;
+        project.send(4..=4).await?;
+        project.execute("DELETE FROM pillion.outbox WHERE payload = '4'").await?;
+        let mut promoted = project.copy_server().await?;
+        let since_fork = project.undone_since_now().await?;
+        if is_restarted {
+            promoted.stop().await?;
+            promoted.restart().await?;
+        }
+        project.send(100..=100).await?;
+        project.until_received(&running, 100).await?;
+        project.stop(running).await?;
+        project.replace_server(promoted);
+
+        let running = project.run().await?;
+        let problems = until_problems(&running, |list| list.contains("connector-failed")).await?;
+        assert!(problems.contains("--undone-since"), "{problems}");
+        assert_eq!(project.received().await?, lines(1..=4));
+        project.command(&format!("recover --yes {since_fork}")).succeed().await?;
+        project.send(5..=5).await?;
+        project.assert_waiting(&running, &[1, 2, 3, 4, 5]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_of_a_restore_says_since_when_events_count_as_undone() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
     project.send(4..=4).await?;
+    project.assert_delivered(&running, 4).await?;
     project.execute("DELETE FROM pillion.outbox WHERE payload = '4'").await?;
-    standby.catch_up_with(&project.postgres).await?;
-    standby.promote().await?;
+    let since_dump = project.undone_since_now().await?;
+    let running = project.undo_deploy(running, "").await?;
+    until_problems(&running, |list| list.contains("connector-failed")).await?;
+
+    let plan = project.command("recover --dry-run").succeed().await?;
+    assert!(plan.contains("3 published events") && plan.contains("--undone-since"), "{plan}");
+    project.command(&format!("recover --yes {since_dump}")).succeed().await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newer_dump_after_too_old_a_one_warns_of_the_rows_that_have_returned() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    std::fs::rename(project.path("orders"), project.path("older"))?;
     project.send(100..=100).await?;
     project.until_received(&running, 100).await?;
-    project.stop(running).await?;
-    project.replace_server(standby);
+    project.dump("orders").await?;
+    std::fs::rename(project.path("orders"), project.path("newer"))?;
 
+    std::fs::rename(project.path("older"), project.path("orders"))?;
+    let running = project.restore_orders(running).await?;
+    project.recover_as_advised(&running, "").await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await?;
+    until_healthy(&running).await?;
+
+    // On another server, only their times show which rows may be unpublished.
+    project.stop(running).await?;
+    std::fs::rename(project.path("newer"), project.path("orders"))?;
+    project.drop_database("orders").await?;
+    project.restore_dump("orders").await?;
+    super::recovery::move_by_dump(&mut project).await?;
     let running = project.run().await?;
-    until_problems(&running, |list| list.contains("connector-failed")).await?;
-    project.command("recover --yes").succeed().await?;
-    project.send(5..=5).await?;
-    project.assert_waiting(&running, &[1, 2, 3, 4, 100, 5]).await
+    project.assert_waiting(&running, &[1, 2, 3, 100]).await?;
+    until_problems(&running, |list| list.contains("an earlier recovery has listed events as undone")).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,11 +342,8 @@ async fn an_undone_event_that_was_published_twice_is_removed() -> Result<()> {
     project.command(&format!("outbox republish --connector orders --id {id}")).succeed().await?;
     project.send(101..=101).await?;
     project.until_received(&running, 101).await?;
-    project.stop(running).await?;
-    project.drop_database("orders").await?;
-    project.restore_dump("orders").await?;
 
-    let running = project.run().await?;
+    let running = project.restore_orders(running).await?;
     project.recover_as_advised(&running, "").await?;
     project.assert_waiting(&running, &[1, 2, 3]).await
 }
@@ -326,12 +389,9 @@ async fn a_restore_to_before_a_change_of_server_undoes_that_servers_events_too()
     project.send(101..=101).await?;
     project.until_received(&running, 101).await?;
     until_healthy(&running).await?;
-    project.stop(running).await?;
 
     std::fs::rename(project.path("earlier"), project.path("orders"))?;
-    project.drop_database("orders").await?;
-    project.restore_dump("orders").await?;
-    let running = project.run().await?;
+    let running = project.restore_orders(running).await?;
     project.recover_as_advised(&running, "").await?;
     project.assert_waiting(&running, &[1, 2, 3]).await
 }
@@ -359,13 +419,42 @@ async fn a_recovery_that_needs_a_second_attempt_still_warns_of_kafka_consumers()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovery_says_that_it_cannot_list_the_events_of_an_empty_outbox() -> Result<()> {
+async fn a_person_names_the_time_of_a_restore_whose_outbox_is_empty() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "").await?;
     let running = project.run().await?;
     project.until_anchored(&running).await?;
+    let since_dump = project.undone_since_now().await?;
     let running = project.undo_deploy(running, "").await?;
     until_problems(&running, |list| list.contains("connector-failed")).await?;
     let plan = project.command("recover --dry-run").succeed().await?;
     assert!(plan.contains("subscriptions may deliver events that the database has lost"), "{plan}");
-    Ok(())
+
+    let too_late = project.undone_since_now().await?;
+    for (flags, reason) in [
+        (too_late.as_str(), "no event since"),
+        ("--undone-since 1h", "name it with --connector"),
+        ("--connector payments --undone-since 1h", "has no gap"),
+        ("--connector orders --undone-since 2999-01-01", "in the future"),
+    ] {
+        let (code, _, error) = project.command(&format!("recover --yes {flags}")).output().await?;
+        assert!(code == 1 && error.contains(reason), "{flags}: {error}");
+    }
+    project.command(&format!("recover --yes {since_dump}")).succeed().await?;
+    project.send(1..=1).await?;
+    project.assert_waiting(&running, &[1]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_names_the_time_of_a_restore_whose_service_deletes_every_row() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run().await?;
+    project.until_anchored(&running).await?;
+    project.execute(&format!("{}; DELETE FROM pillion.outbox", events(1, 2))).await?;
+    project.until_received(&running, 2).await?;
+    let since_dump = project.undone_since_now().await?;
+    let running = project.undo_deploy(running, "").await?;
+    until_problems(&running, |list| list.contains("connector-failed")).await?;
+    project.command(&format!("recover --yes {since_dump}")).succeed().await?;
+    project.send(3..=3).await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await
 }

@@ -163,6 +163,8 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     let [service, other] = &mut year.services;
     service.stop_senders().await?;
     let mut standby = service.database.standby("standby", &STANDBY).await?;
+    // Like any standby that has run for a while, this one replays a commit.
+    service.execute("COMMENT ON DATABASE postgres IS 'copied'").await?;
     standby.catch_up_with(&service.database).await?;
     standby.stop().await?;
     let id = service.database.connect().await?.query_one("SELECT deposit($1, 1)", &[&LOST_KEY]).await?.get(0);
@@ -181,10 +183,28 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     retention::resume_expiry(year).await?;
     year.services[0].replace_database(standby);
     year.services[0].start_senders(&mut year.random);
+    let (started, questions) = (server_start(year).await?, year.count_questions());
     maybe_interrupt(year).await?;
+    // A server that has restarted since its promotion does not report where the loss begins, so a person confirms the list.
+    if server_start(year).await? != started {
+        let is_asked = || year.count_questions() > questions;
+        let receiver = &year.services[1].database;
+        wait_for("the list or a question", || async {
+            Ok((is_asked() || count(receiver, &waiting).await? == 0).then_some(()))
+        })
+        .await?;
+        if is_asked() {
+            command(&year.folder, "recover --yes").succeed().await?;
+        }
+    }
     until_none(&year.services[1].database, &waiting).await?;
     year.services[1].reconnect();
     Ok(())
+}
+
+async fn server_start(year: &Year) -> Result<String> {
+    let client = year.services[0].database.connect().await?;
+    Ok(client.query_one("SELECT pg_postmaster_start_time()::text", &[]).await?.get(0))
 }
 
 async fn upgrade(year: &mut Year) -> Result<()> {

@@ -186,6 +186,11 @@ impl Year {
         Ok(())
     }
 
+    /// The number of times that pillion has asked a person to confirm a list of undone events.
+    fn count_questions(&self) -> usize {
+        self.pillion.log().matches("only because their rows are missing").count()
+    }
+
     fn count_recoveries(&self) -> usize {
         self.pillion.log().matches("recovering from the outbox table").count()
     }
