@@ -25,13 +25,20 @@ async fn set_up(server: Server) -> Result<(Server, Client, ConnectorConfig)> {
 
 #[tokio::test]
 async fn a_server_that_writes_too_little_log_is_told_the_setting_by_everybodys_name() -> Result<()> {
-    let server = Server::start_with(&["wal_level=replica"]).await?;
+    let mut server = Server::start_with(&["wal_level=replica"]).await?;
+    let mut level = "replica";
+    if server_version(&server.connect().await?).await? >= 19 {
+        // From that version on, a slot raises this level by itself.
+        assert_says(&config(&server), Check::Server, Verdict::Passed, "").await;
+        server = Server::start_with(&["wal_level=minimal", "max_wal_senders=0", "max_replication_slots=0"]).await?;
+        level = "minimal";
+    }
     let config = config(&server);
     for expected in ["ALTER SYSTEM SET wal_level = logical", "rds.logical_replication", "cloudsql.logical_decoding"] {
         assert_says(&config, Check::Server, Verdict::Failed, expected).await;
     }
     let error = start(config, &Recorder::default()).task.await?.unwrap_err();
-    assert!(error.to_string().contains("wal_level is replica"), "{error}");
+    assert!(error.to_string().contains(&format!("wal_level is {level}")), "{error}");
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use pillion_test_postgres::Server;
 
 use crate::findings::assert_says;
 use crate::recorder::Recorder;
-use crate::{COLUMNS, config, confirmed_flush, id, init, insert, publish_up_to, start, until_true};
+use crate::{COLUMNS, config, confirmed_flush, id, init, insert, publish_up_to, server_version, start, until_true};
 
 fn as_role(server: &Server, role: &str) -> Result<ConnectorConfig> {
     Ok(ConnectorConfig { postgres: server.url().replace("postgres@", &format!("{role}@")).parse()?, ..config(server) })
@@ -119,7 +119,12 @@ async fn without_a_superuser_init_creates_the_slot_and_uses_rds_replication_or_s
 
 #[tokio::test]
 async fn names_stay_names() -> Result<()> {
-    let server = Server::start_with(&["standard_conforming_strings=off"]).await?;
+    let server = Server::start_with(&[]).await?;
+    let administrator = server.connect().await?;
+    // PostgreSQL 19 has only standard string constants.
+    if server_version(&administrator).await? < 19 {
+        administrator.batch_execute("alter role all set standard_conforming_strings = off").await?;
+    }
     let (client, mut config) = (server.connect().await?, config(&server));
     let name = "a$$'%s\ncreate schema made;--";
     (config.tables, config.publication) = (vec![name.parse()?], format!("{name}\\"));
