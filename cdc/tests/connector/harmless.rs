@@ -121,14 +121,16 @@ async fn without_a_superuser_init_creates_the_slot_and_uses_rds_replication_or_s
 async fn names_stay_names() -> Result<()> {
     let server = Server::start_with(&[]).await?;
     let administrator = server.connect().await?;
-    // PostgreSQL 19 has only standard string constants.
-    if server_version(&administrator).await? < 19 {
+    // PostgreSQL 19 has only standard string constants, and refuses a newline in a role's name.
+    let is_lenient = server_version(&administrator).await? < 19;
+    if is_lenient {
         administrator.batch_execute("alter role all set standard_conforming_strings = off").await?;
     }
     let (client, mut config) = (server.connect().await?, config(&server));
     let name = "a$$'%s\ncreate schema made;--";
     (config.tables, config.publication) = (vec![name.parse()?], format!("{name}\\"));
-    let setup = Setup { role: Some(format!("{name}\\")), partitions: Some(Interval::Day), ..Setup::default() };
+    let role = format!("{}\\", if is_lenient { name.to_owned() } else { name.replace('\n', " ") });
+    let setup = Setup { role: Some(role), partitions: Some(Interval::Day), ..Setup::default() };
     outbox::apply(&config.postgres, &config.source(), &setup).await?;
     outbox::apply_inbox(&config.postgres, &format!("inbox {name}").parse()?).await?;
     insert(&client, &format!("\"{name}\""), 1).await?;
