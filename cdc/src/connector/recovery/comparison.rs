@@ -15,14 +15,16 @@ use super::diagnosis::Diagnosis;
 use super::error::{RecoveryError, Result};
 use super::losses::Losses;
 use super::outbox::{Candidate, Outbox, Selected};
+use super::returned::ReturnedRows;
 use super::tails::{self, Retention, header};
 use super::{Attempt, Plan};
-use crate::config::{ConnectorConfig, OnError};
+use crate::config::OnError;
 use crate::connector::stream::may_be_refused;
 use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::progress::gap::Gap;
+use crate::publish::progress_topic::Stored;
 use crate::readback::{Entry, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
 use crate::undone::{self, Records, UndoneError};
@@ -35,9 +37,6 @@ const LOST_IDS_MAX: usize = 10_000;
 const EXAMPLES_MAX: usize = 5;
 /// An id of this length, such as a UUID or a ULID, does not repeat across tables or after a restore.
 pub(super) const UNIQUE_ID_BYTES: usize = 24;
-
-const RETURNED_ROWS: &str = "an earlier recovery has listed events as undone. If this copy of the database has their rows \
-    again, rows that are older than a day are not published; redeliver their events with --undone";
 
 pub(super) struct Comparison {
     pub(super) plan: Plan,
@@ -122,9 +121,9 @@ impl Comparison {
         losses: Option<&Losses>,
     ) -> Result<Self> {
         let (config, bound) = (attempt.config, diagnosis.assessment.bound);
-        let undone = undone_records(attempt, losses).await?;
+        let (undone, returned) = undone_records(attempt, outbox, diagnosis, losses).await?;
         let router = config.new_router().map_err(RecoveryError::refused)?;
-        let selected = outbox.select(&diagnosis.assessment, diagnosis.has_forked).await?;
+        let selected = outbox.select(&diagnosis.assessment, diagnosis.has_forked, &returned.ids).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in
@@ -170,7 +169,7 @@ impl Comparison {
             judge.add(&row, retentions.get(&row.topic).unwrap_or(&Retention::COMPLETE));
         }
         let mut risks = risks_of_losses(attempt, outbox, diagnosis, losses).await?;
-        risks.extend(may_have_returned_rows(config, &bound, &undone, outbox.now_ms).then(|| RETURNED_ROWS.to_owned()));
+        risks.extend(returned.risk());
         risks.extend(describe(&judge, outbox, &router).await?);
         let missing_rows: u64 = judge.missing.0.iter().map(|bits| u64::from(bits.count_ones())).sum();
         if missing_rows > 0 {
@@ -349,22 +348,24 @@ async fn risks_of_tables(outbox: &Outbox<'_>, selected: &Selected) -> Result<Vec
     Ok(risks)
 }
 
-/// The records that this recovery or an earlier one has listed as undone.
-async fn undone_records(attempt: &Attempt<'_>, losses: Option<&Losses>) -> Result<Vec<Records>> {
+/// The records that this recovery or an earlier one has listed as undone, and the rows of those that the database has again.
+async fn undone_records(
+    attempt: &Attempt<'_>,
+    outbox: &Outbox<'_>,
+    diagnosis: &Diagnosis,
+    losses: Option<&Losses>,
+) -> Result<(Vec<Records>, ReturnedRows)> {
     let mut records = match undone::current_records(&attempt.client).await {
         // A connector that may not read the topic has not written to it either.
         Err(UndoneError::Forbidden) => Vec::new(),
         records => records?,
     };
-    records.extend(losses.iter().flat_map(|losses| losses.records()).cloned());
-    Ok(records)
-}
-
-/// Whether a copied table may have the rows of an earlier recovery's undone events. Only its last day's rows are compared.
-fn may_have_returned_rows(config: &ConnectorConfig, bound: &Bound, undone: &[Records], now_ms: i64) -> bool {
-    let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
-    let is_earlier = |records: &Records| records.until_ms < bound.time_ms && now_ms - records.until_ms < retention_ms;
-    bound.xid.is_none() && undone.iter().any(is_earlier)
+    let found_now = losses.map_or(&[][..], Losses::records);
+    let is_own = |it: &&Records| diagnosis.stored.iter().flat_map(Stored::topics).any(|topic| topic == it.topic);
+    let earlier = Vec::from_iter(records.iter().filter(is_own).filter(|it| !found_now.contains(it)));
+    let returned = Box::pin(ReturnedRows::find(attempt, outbox, &earlier)).await?;
+    records.extend_from_slice(found_now);
+    Ok((records, returned))
 }
 
 /// Undone events that the subscriptions skip need a person only if something else may read their topics.

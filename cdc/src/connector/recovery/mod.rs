@@ -22,6 +22,7 @@ mod error;
 mod losses;
 mod outbox;
 mod probe;
+mod returned;
 pub(super) mod rewind;
 mod room;
 mod slot;

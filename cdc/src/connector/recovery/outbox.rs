@@ -178,8 +178,13 @@ impl<'a> Outbox<'a> {
     }
 
     /// Selects the candidates. The server scans each table once, and keeps the sorted result for every pass.
-    /// `has_forked` means that the server was promoted since the bound.
-    pub(super) async fn select(&self, assessment: &Assessment, has_forked: bool) -> Result<Selected> {
+    /// `has_forked` means that the server was promoted since the bound. The rows of `further_ids` are candidates in any case.
+    pub(super) async fn select(
+        &self,
+        assessment: &Assessment,
+        has_forked: bool,
+        further_ids: &[String],
+    ) -> Result<Selected> {
         let bound = assessment.bound;
         let (mut sort_keys, mut has_doubtful_order) = (Vec::new(), false);
         for (table, chronology) in self.chronologies.iter().enumerate() {
@@ -197,18 +202,7 @@ impl<'a> Outbox<'a> {
         let ids = TransactionIds::Xmin { next: self.next_xid };
         let of_table = |(index, table): (usize, &Table)| {
             let time = self.time(index);
-            let condition = match (bound.xid, self.chronologies[index].insert_time()) {
-                // A server that went back in time gives out the same transaction ids again.
-                (Some(xid), Some(column)) if column.has_default() => {
-                    format!(
-                        "{} OR {time} BETWEEN {} AND clock_timestamp()",
-                        ids.at_least(xid),
-                        timestamp(bound.time_ms + 1)
-                    )
-                }
-                (Some(xid), _) => ids.at_least(xid),
-                (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
-            };
+            let condition = self.is_candidate(index, &bound, further_ids);
             let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &other_order[index]];
             let columns = table.limited_values(self.config.row_bytes_max);
             // A union needs equal types, but converting to text before the sort is slow.
@@ -233,6 +227,28 @@ impl<'a> Outbox<'a> {
         let settings = "SET LOCAL cursor_tuple_fraction = 1; SET LOCAL jit = off";
         self.client.batch_execute(&format!("{settings}; DECLARE candidates SCROLL CURSOR FOR {query}")).await?;
         Ok(Selected { has_doubtful_order })
+    }
+
+    /// SQL: whether a row of this table may be unpublished.
+    fn is_candidate(&self, table: usize, bound: &Bound, further_ids: &[String]) -> String {
+        let (time, ids) = (self.time(table), TransactionIds::Xmin { next: self.next_xid });
+        let follows_bound = match (bound.xid, self.chronologies[table].insert_time()) {
+            // A server that went back in time gives out the same transaction ids again.
+            (Some(xid), Some(column)) if column.has_default() => {
+                format!(
+                    "{} OR {time} BETWEEN {} AND clock_timestamp()",
+                    ids.at_least(xid),
+                    timestamp(bound.time_ms + 1)
+                )
+            }
+            (Some(xid), _) => ids.at_least(xid),
+            (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
+        };
+        if further_ids.is_empty() {
+            return follows_bound;
+        }
+        let list = Vec::from_iter(further_ids.iter().map(|id| literal(id))).join(", ");
+        format!("{follows_bound} OR {}::text IN ({list})", identifier(&self.config.router.event_id))
     }
 
     /// SQL for the first sort key, and for each table's numbers of another order. If a key's rows contradict that order, either
