@@ -66,6 +66,9 @@ pub(crate) struct Restore {
     pub(crate) ends: BTreeMap<String, Vec<i64>>,
     /// Whether a person chose an earlier time, so that the later events may be meant to stay undone.
     pub(crate) holds_events: bool,
+    /// The time of the backup.
+    #[serde(default)]
+    pub(crate) backup_ms: Option<i64>,
 }
 
 /// The topic cannot be used.
@@ -210,11 +213,16 @@ pub(crate) async fn write(client: &Client, rules: &TopicCreation, findings: Vec<
 }
 
 /// Records where the topics of a restored broker end. It must precede the start of `connectors`, which use that broker.
-/// `is_chosen_time` means that a person has restored an earlier time than that of the newest backup.
+/// `is_chosen_time` means that a person has restored an earlier time than that of the newest backup, and `backup_ms`
+/// is the time of the restored backup.
 ///
 /// # Errors
 /// When the broker cannot be used.
-pub async fn record_restore(connectors: &[&ConnectorConfig], is_chosen_time: bool) -> Result<(), UndoneError> {
+pub async fn record_restore(
+    connectors: &[&ConnectorConfig],
+    is_chosen_time: bool,
+    backup_ms: Option<i64>,
+) -> Result<(), UndoneError> {
     let Some(config) = connectors.first() else { return Ok(()) };
     let connected = KafkaCluster::new(config).command_client().await;
     let client = connected.map_err(|error| UndoneError::Unavailable(causes::text(&error)))?;
@@ -226,7 +234,8 @@ pub async fn record_restore(connectors: &[&ConnectorConfig], is_chosen_time: boo
     }
 
     let holds_events = is_chosen_time && connectors.iter().any(|config| config.kafka.skips_undone);
-    let written = write(&client, &config.topic_creation, vec![Finding::Restore(Restore { ends, holds_events })]).await;
+    let finding = Finding::Restore(Restore { ends, holds_events, backup_ms });
+    let written = write(&client, &config.topic_creation, vec![finding]).await;
     client.shutdown().await;
     written
 }

@@ -10,18 +10,17 @@ use std::time::UNIX_EPOCH;
 
 use pillion_client::{Client, ConsumedRecord};
 
-use super::batch::{Batch, EVENT_HASH, record_bytes};
+use super::batch::{Batch, record_bytes};
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::holding;
 use super::position::Log;
 use super::schema::{self, EVENT_COLUMNS, UNDONE_TABLE};
 use super::staging::{self, CONTENT};
 use crate::postgres::quoting::literal;
 use crate::readback::{Extent, TopicReader};
-use crate::undone::{self, Entry, Finding, Records, Restore, UndoneError};
+use crate::undone::{self, Entry, Finding, Records, UndoneError};
 
-/// The allowance for the difference between the clocks of the broker and the database.
-const CLOCK_MARGIN_MS: i64 = 300_000;
 /// The number of restores that are kept in memory.
 const RESTORES_MAX: usize = 16;
 
@@ -103,7 +102,7 @@ impl Findings {
                 Finding::Records(records) => {
                     remove(database, client, records, entry.time_ms, log_of(records, logs)).await?
                 }
-                Finding::Restore(restore) => hold(database, restore, entry.time_ms).await?,
+                Finding::Restore(restore) => holding::hold(database, client, restore, entry.time_ms, logs).await?,
             }
             let id = literal(&entry.id);
             database
@@ -197,39 +196,8 @@ fn removal(database: &Database<'_>, age_ms: i64) -> String {
     )
 }
 
-/// Moves the waiting events that the restored topics lack out of the workers' reach. Those that a connector publishes again
-/// are then delivered again, in their order. Waiting for a running handler is bounded by the statement's lock timeout.
-async fn hold(database: &Database<'_>, restore: &Restore, time_ms: i64) -> Result<()> {
-    let [table, aside, ids, undone] = ["", "_aside", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
-    let ends = literal(&serde_json::json!(restore.ends).to_string());
-    let is_lacking = format!(
-        "received_at < to_timestamp({} / 1000.0) AND record_offset >= coalesce(({ends}::jsonb -> topic ->> partition)::bigint, 0)",
-        time_ms + CLOCK_MARGIN_MS
-    );
-    let id_header = database.config.id_header.is_some();
-    let statements = format!(
-        "SELECT {lock};
-         WITH from_table AS (DELETE FROM {table} e WHERE {is_lacking} RETURNING seq, received_at, {EVENT_COLUMNS}),
-         from_aside AS (DELETE FROM {aside} e WHERE {is_lacking} RETURNING seq, received_at, {EVENT_COLUMNS}),
-         held AS MATERIALIZED (
-            SELECT CASE WHEN {id_header} AND id IS NOT NULL THEN {EVENT_HASH} ELSE gen_random_uuid() END AS hash, to_jsonb(e) AS event
-            FROM (TABLE from_table UNION ALL TABLE from_aside) e),
-         forgotten AS (DELETE FROM {ids} WHERE hash IN (SELECT hash FROM held)),
-         stored AS (INSERT INTO {undone} (hash, state, event) SELECT DISTINCT ON (hash) hash, 'held', event FROM held
-            ON CONFLICT (hash) DO UPDATE SET state = 'held', event = excluded.event, stored_at = now())
-         SELECT count(*) FROM held",
-        lock = schema::lock(&database.config.table),
-    );
-    let held: u64 = database.bulk_value(&statements).await?;
-    if held > 0 {
-        database.value::<u64>(&recount(database)).await?;
-        tracing::warn!(events = held, "waiting events are held, because the restored topics lack them");
-    }
-    Ok(())
-}
-
 /// Corrects the counts of the events that are set aside, and wakes the workers, whose keys may be free now.
-fn recount(database: &Database<'_>) -> String {
+pub(super) fn recount(database: &Database<'_>) -> String {
     let [recount, types] = ["_recount", "_types"].map(|suffix| database.name(suffix));
     format!(
         "SELECT {}; SELECT {recount}(ARRAY(SELECT name FROM {types} WHERE set_aside > 0)); SELECT 0 FROM pg_notify({}, '')",

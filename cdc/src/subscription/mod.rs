@@ -23,6 +23,7 @@ mod event_types;
 mod expiry;
 mod findings;
 mod handlers;
+mod holding;
 mod listing;
 mod lookup;
 mod maintenance;

@@ -43,6 +43,8 @@ pub(crate) struct Restored {
     /// Whether a person has chosen an earlier time than that of the newest backup.
     #[serde(default)]
     is_chosen_time: bool,
+    /// The time of the backup, in milliseconds since 1970.
+    time_ms: Option<i64>,
 }
 
 /// A backup to restore, among all histories of its destination.
@@ -71,6 +73,7 @@ impl Chosen<'_> {
             url: Some(store.destination().to_string()),
             is_automatic,
             is_chosen_time,
+            time_ms: Some(entry.time_ms),
         };
         // Running clients may know the epoch of any later backup, also of one after an earlier restore.
         let mut leader_epoch = header.leader_epoch;
@@ -172,7 +175,9 @@ impl Restored {
             }
         }
         let configs = Vec::from_iter(connectors.iter().map(|connector| &connector.config));
-        record_restore(&configs, self.is_chosen_time).await.context("cannot tell the subscriptions of the restore")?;
+        record_restore(&configs, self.is_chosen_time, self.time_ms)
+            .await
+            .context("cannot tell the subscriptions of the restore")?;
         let note = Note {
             ancestors: Some(self.ancestors),
             restored_from: self.url,
