@@ -86,9 +86,15 @@ impl Arguments {
                 broker.shutdown().await.context("the broker did not stop cleanly")?;
             }
             let documents = outcome?;
+            let has_gap = documents.iter().any(|document| !document["gap"].is_null());
             if self.json {
                 write_json(&mut io::stdout().lock(), &Value::from(documents))?;
             }
+            ensure!(
+                has_gap || !self.keep_undone,
+                "--keep-undone had no effect, because no connector has a gap. If pillion has already recovered by itself, \
+                 bring the skipped events back with `pillion subscription redeliver NAME --undone --since TIME`"
+            );
             Ok(())
         })
     }

@@ -7,8 +7,8 @@ use clap::Args;
 use pillion_cdc::checks::Verdict;
 use pillion_cdc::internal::ownership::is_project_schema;
 use pillion_cdc::internal::subscription::{
-    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, WORKER_VERSION, event_types, offsets,
-    oldest_worker_version, queue,
+    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, event_types,
+    offsets, oldest_worker_version, queue,
 };
 use serde_json::{Value, json};
 
@@ -132,6 +132,7 @@ impl Inspection {
             false => ("table", Verdict::Passed, pending),
         }];
         findings.extend(of_handlers(queue, name, is_project_schema(&table.schema)));
+        findings.extend(of_undone_events(queue));
         findings.extend(self.worker_version.map(of_workers));
         findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
@@ -188,6 +189,16 @@ impl Inspection {
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
         })
     }
+}
+
+fn of_undone_events(queue: &Queue) -> impl Iterator<Item = (&'static str, Verdict, String)> {
+    let kinds = [(&queue.held, "held after a restore"), (&queue.handled_undone, "handled, but lost by the sender")];
+    kinds.into_iter().filter_map(|(events, state)| {
+        let UndoneEvents { count, table, .. } = events.as_ref()?;
+        let text =
+            format!("{table} lists {} ({state}); `pillion status` names the next step", counted(*count, "event"));
+        Some(("undone", Verdict::Warning, text))
+    })
 }
 
 fn of_handlers(queue: &Queue, name: &str, is_in_project: bool) -> Vec<(&'static str, Verdict, String)> {

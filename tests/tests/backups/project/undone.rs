@@ -108,6 +108,8 @@ async fn the_lost_commits_of_each_failover_are_skipped_without_a_person() -> Res
     project.send(5..=5).await?;
     project.assert_waiting(&running, &[1, 2, 3, 4, 5]).await?;
     assert_eq!(consume(&running, EVENTS).await?, "1\n2\n3\n100\n101\n4\n102\n5\n");
+    let (code, _, error) = project.command("recover --yes --keep-undone").output().await?;
+    assert!(code == 1 && error.contains("redeliver NAME --undone"), "{error}");
     until_healthy(&running).await
 }
 
@@ -304,31 +306,65 @@ async fn the_plan_of_a_restore_says_since_when_events_count_as_undone() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_newer_dump_after_too_old_a_one_warns_of_the_rows_that_have_returned() -> Result<()> {
+async fn a_later_copy_after_too_early_a_one_delivers_the_events_whose_rows_have_returned() -> Result<()> {
     let mut project = Project::new(TEN_SLOTS, "").await?;
     let running = project.run_with_history().await?;
-    project.dump("orders").await?;
-    std::fs::rename(project.path("orders"), project.path("older"))?;
-    project.send(100..=100).await?;
-    project.until_received(&running, 100).await?;
-    project.dump("orders").await?;
-    std::fs::rename(project.path("orders"), project.path("newer"))?;
-
-    std::fs::rename(project.path("older"), project.path("orders"))?;
-    let running = project.restore_orders(running).await?;
-    project.recover_as_advised(&running, "").await?;
-    project.assert_waiting(&running, &[1, 2, 3]).await?;
-    until_healthy(&running).await?;
-
-    // On another server, only their times show which rows may be unpublished.
+    // Both copies begin the same timeline, as two recoveries from one base backup do.
+    let early = project.copy_server().await?;
+    project
+        .execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical'")
+        .await?;
+    project.send(100..=101).await?;
+    project.until_received(&running, 101).await?;
+    let late = project.copy_server().await?;
     project.stop(running).await?;
-    std::fs::rename(project.path("newer"), project.path("orders"))?;
-    project.drop_database("orders").await?;
-    project.restore_dump("orders").await?;
-    super::recovery::move_by_dump(&mut project).await?;
+
+    // The first recovery's horizon passes the transactions of the lost events, and the later copy passes that horizon.
+    let advance = |count: u32| {
+        format!("DO $$ BEGIN FOR n IN 1..{count} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$")
+    };
+    project.replace_server(early);
+    project.execute(&advance(100)).await?;
     let running = project.run().await?;
-    project.assert_waiting(&running, &[1, 2, 3, 100]).await?;
-    until_problems(&running, |list| list.contains("an earlier recovery has listed events as undone")).await.map(drop)
+    until(&project.payments().await?, "SELECT count(*) > 0 FROM pillion.received_events_undone").await?;
+    until_healthy(&running).await?;
+    project.stop(running).await?;
+
+    project.replace_server(late);
+    project.execute(&advance(1000)).await?;
+    project.execute("SELECT pg_switch_wal()").await?;
+    let running = project.run().await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 100, 101, 4]).await?;
+    assert_eq!(consume(&running, EVENTS).await?, "1\n2\n3\n100\n101\n100\n101\n4\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_restore_holds_exactly_the_events_that_its_topics_lack() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    // Each event has its own transaction, so the recovery after the lost volume publishes it at a lower offset.
+    for number in 4..=8 {
+        project.send(number..=number).await?;
+        project.until_received(&running, number).await?;
+    }
+    project.lose_volume(running).await?;
+    let running = project.run().await?;
+    wait_for("the recovery", || async { Ok((consume(&running, EVENTS).await? == lines(1..=8)).then_some(())) }).await?;
+    until_healthy(&running).await?;
+    project.command("backup now").succeed().await?;
+
+    let running = project.undo_deploy(running, "").await?;
+    let running = project.restore_as_advised(running).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4, 5, 6, 7, 8]).await?;
+    // The restored sender's own table has the earlier offsets too.
+    let held = "SELECT FROM pillion.received_events_undone WHERE state = 'held'";
+    until(&project.orders().await?, "SELECT count(*) > 0 FROM pillion.received_events_undone").await?;
+    assert_eq!(project.orders().await?.query(held, &[]).await?.len(), 0);
+    let status = project.command("subscription status payments").succeed().await?;
+    assert!(status.contains("lists 2 events (held after a restore)"), "{status}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
