@@ -3,24 +3,45 @@
 //! An offset alone does not decide that, because an earlier restore may have moved an event or reused its offset. So the
 //! events that the backup may lack are looked for in the restored topics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use pillion_client::{Client, Offset};
+use serde::Deserialize;
+use uuid::Uuid;
 
-use super::batch::{Batch, EVENT_HASH, record_bytes};
+use super::batch::{EVENT_HASH, Identity};
 use super::database::Database;
 use super::error::Result;
 use super::findings::recount;
 use super::position::Log;
 use super::schema::{self, EVENT_COLUMNS, UNDONE_TABLE};
-use super::staging::CONTENT;
-use crate::postgres::ControlError;
 use crate::postgres::quoting::literal;
 use crate::readback::{Extent, TopicReader};
 use crate::undone::{Restore, UndoneError};
 
 /// The allowance for the difference between the clocks of the broker and the database.
 const CLOCK_MARGIN_MS: i64 = 300_000;
+/// The number of waiting rows that are looked for in one pass over their topics.
+const PAGE_ROWS: u32 = 20_000;
+
+/// A waiting row, and the place of its record when it was delivered.
+#[derive(Deserialize)]
+struct WaitingRow {
+    seq: i64,
+    topic: String,
+    partition: i32,
+    offset: i64,
+    /// The record's timestamp, or -1 if it has none.
+    time_ms: i64,
+    /// The hash of an event that has an id.
+    hash: Option<String>,
+}
+
+impl WaitingRow {
+    fn hash(&self) -> Option<Uuid> {
+        self.hash.as_ref()?.parse().ok()
+    }
+}
 
 /// Moves those events out of the workers' reach. The ones that a connector publishes again are then delivered again, in their
 /// order. Waiting for a running handler is bounded by the statement's lock timeout. `time_ms` is the time of the restore.
@@ -79,38 +100,56 @@ async fn find_in_topics(
     condition: &str,
     logs: &[Log],
 ) -> Result<BTreeSet<i64>> {
-    let (config, [table, aside]) = (database.config, ["", "_aside"].map(|suffix| database.name(suffix)));
-    let rows = format!(
-        "(SELECT seq, {EVENT_COLUMNS} FROM {table} WHERE {condition} UNION ALL SELECT seq, {EVENT_COLUMNS} FROM {aside} WHERE {condition})"
-    );
-    let oldest = format!(
-        "SELECT coalesce(json_object_agg(topic, time_ms), '{{}}') FROM (
-            SELECT topic, floor(1000 * extract(epoch FROM min(coalesce(record_time, 'epoch'))))::int8 AS time_ms
-            FROM {rows} e GROUP BY topic) oldest"
-    );
-    let oldest: BTreeMap<String, i64> = database.bulk_value(&oldest).await?;
-    let parameters = Vec::from_iter((1..=13).map(|number| format!("${number}"))).join(", ");
-    let matching = format!(
-        "WITH restored AS MATERIALIZED (
-            SELECT coalesce(id, '') AS id, topic, {CONTENT} AS content FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}))
-         SELECT ARRAY(SELECT e.seq FROM {rows} e
-            JOIN restored c ON c.topic = e.topic AND c.id = coalesce(e.id, '') AND c.content = {CONTENT})"
-    );
+    let [table, aside] = ["", "_aside"].map(|suffix| database.name(suffix));
+    let (mut present, mut last_seq) = (BTreeSet::new(), i64::MIN + 1);
+    loop {
+        let rows = |table| format!("SELECT seq, {EVENT_COLUMNS} FROM {table} WHERE {condition} AND seq > {last_seq}");
+        let query = format!(
+            "SELECT coalesce(json_agg(json_build_array(seq, topic, partition, record_offset,
+                coalesce(floor(1000 * extract(epoch FROM record_time))::int8, -1), CASE WHEN id IS NOT NULL THEN {EVENT_HASH} END)), '[]')
+             FROM ({} UNION ALL {} ORDER BY seq LIMIT {PAGE_ROWS}) e",
+            rows(&table),
+            rows(&aside)
+        );
+        let page: Vec<WaitingRow> = database.bulk_value(&query).await?;
+        let Some(seq) = page.iter().map(|row| row.seq).max() else { return Ok(present) };
+        last_seq = seq;
 
-    let mut present = BTreeSet::new();
-    for (topic, oldest_ms) in oldest.iter().filter(|(topic, _)| logs.iter().any(|log| log.topic == **topic)) {
-        let starts = client.admin().list_offsets(topic, Offset::Timestamp(*oldest_ms)).await?;
-        let ranges = starts.iter().filter_map(|it| Some((it.partition, it.offset?..restore.end(topic, it.partition))));
-        let extent = Extent(ranges.filter(|(_, offsets)| !offsets.is_empty()).collect());
-        let mut reader = TopicReader::new(client, topic, &extent).within(config.record_bytes_max);
-        while let Some(polled) = reader.next().await.map_err(UndoneError::from)? {
-            let mut batch = Batch::default();
-            for record in polled.iter().filter(|record| record_bytes(record) <= config.record_bytes_max) {
-                batch.push(record, config, None);
-            }
-            let found = database.call(&matching, &batch.columns()).await?;
-            present.extend(found.try_get::<_, Vec<i64>>(0).map_err(ControlError::from)?);
+        for topic in BTreeSet::from_iter(logs.iter().map(|log| &log.topic)) {
+            let rows = Vec::from_iter(page.iter().filter(|row| row.topic == *topic));
+            present.extend(find_in_topic(database, client, restore, &rows).await?);
         }
     }
-    Ok(present)
+}
+
+/// The `seq` of each of these rows of one topic that has a record at its own place, or elsewhere with its hash.
+async fn find_in_topic(
+    database: &Database<'_>,
+    client: &Client,
+    restore: &Restore,
+    rows: &[&WaitingRow],
+) -> Result<Vec<i64>> {
+    let Some(WaitingRow { topic, time_ms, .. }) = rows.iter().min_by_key(|row| row.time_ms) else {
+        return Ok(Vec::new());
+    };
+    let place = |row: &WaitingRow| (row.partition, row.offset, row.time_ms);
+    // Each entry becomes true when a record has that place or hash.
+    let mut places = HashMap::<_, bool>::from_iter(rows.iter().map(|row| (place(row), false)));
+    let mut hashes = HashMap::<Uuid, bool>::from_iter(rows.iter().filter_map(|row| Some((row.hash()?, false))));
+
+    let starts = client.admin().list_offsets(topic, Offset::Timestamp((*time_ms).max(0))).await?;
+    let ranges = starts.iter().filter_map(|it| Some((it.partition, it.offset?..restore.end(topic, it.partition))));
+    let extent = Extent(ranges.filter(|(_, offsets)| !offsets.is_empty()).collect());
+    let mut reader = TopicReader::new(client, topic, &extent).within(database.config.record_bytes_max);
+    while let Some(records) = reader.next().await.map_err(UndoneError::from)? {
+        for record in &records {
+            places
+                .entry((record.partition, record.offset, record.timestamp_ms))
+                .and_modify(|is_found| *is_found = true);
+            hashes.entry(Identity::of(record, database.config).hash).and_modify(|is_found| *is_found = true);
+        }
+    }
+
+    let is_found = |row: &WaitingRow| places[&place(row)] || row.hash().is_some_and(|hash| hashes[&hash]);
+    Ok(rows.iter().filter(|row| is_found(row)).map(|row| row.seq).collect())
 }

@@ -92,8 +92,8 @@ impl Arguments {
             }
             ensure!(
                 has_gap || !self.keep_undone,
-                "--keep-undone had no effect, because no connector has a gap. If pillion has already recovered by itself, \
-                 bring the skipped events back with `pillion subscription redeliver NAME --undone --since TIME`"
+                "--keep-undone had no effect, because no connector has a gap. If an earlier recovery without it has skipped \
+                 events, bring them back with `pillion subscription redeliver NAME --undone --since TIME`"
             );
             Ok(())
         })

@@ -124,7 +124,7 @@ impl Comparison {
         let (undone, returned) = undone_records(attempt, outbox, diagnosis, losses).await?;
         let router = config.new_router().map_err(RecoveryError::refused)?;
         let selected = outbox.select(&diagnosis.assessment, diagnosis.has_forked, &returned.ids).await?;
-        let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?).await?;
+        let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?, &returned).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in
             scan.topics.iter().filter(|(topic, _)| ***topic != *config.dead_letter_topic)
@@ -251,8 +251,14 @@ impl RowSet {
     }
 }
 
-/// Routes each candidate as the connector does, and skips those that have a dead letter.
-async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, letters: &HashSet<u128>) -> Result<Scan> {
+/// Routes each candidate as the connector does, and skips those that have a dead letter or only the id of an undone event.
+async fn scan(
+    attempt: &Attempt<'_>,
+    outbox: &Outbox<'_>,
+    router: &Router,
+    letters: &HashSet<u128>,
+    returned: &ReturnedRows,
+) -> Result<Scan> {
     let (mut layouts, mut last_rows) = (Vec::new(), BTreeMap::new());
     for table in &outbox.tables {
         let layout = router.layout(&table.relation).map_err(RecoveryError::refused)?;
@@ -284,6 +290,10 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
             }
         };
         let id = event.id().map(|id| &id[..]);
+        let order = event_hash(&event.topic, id, &event.key, &event.value);
+        if candidate.precedes_bound && !returned.contains(order) {
+            continue;
+        }
         let has_letter =
             !letters.is_empty() && id.is_some_and(|id| letters.contains(&letter_hash(candidate.table, id)));
         // A letter's row that can be published now has been replayed.
@@ -300,7 +310,6 @@ async fn scan(attempt: &Attempt<'_>, outbox: &Outbox<'_>, router: &Router, lette
         let (topic, oldest_ms) = topics.entry(Arc::clone(&event.topic)).or_insert((next, i64::MAX));
         *oldest_ms = candidate.time_ms.unwrap_or(0).min(*oldest_ms);
         let key = event.key.as_ref().map_or(0, |key| hash(&[event.topic.as_bytes(), key]) as u64);
-        let order = event_hash(&event.topic, id, &event.key, &event.value);
         let Candidate { time_ms, other_order, .. } = candidate;
         rows.push(Row { order, number, key, topic: *topic, time_ms, other_order, has_letter, ..Row::default() })?;
     }
@@ -444,7 +453,7 @@ async fn describe(judge: &Judge, outbox: &Outbox<'_>, router: &Router) -> Result
 }
 
 /// For a short id, the low 32 bits are those of the value, so that the events of one id and key sort together.
-fn event_hash(topic: &str, id: Option<&[u8]>, key: &Option<Bytes>, value: &Option<Bytes>) -> u128 {
+pub(super) fn event_hash(topic: &str, id: Option<&[u8]>, key: &Option<Bytes>, value: &Option<Bytes>) -> u128 {
     let id = id.unwrap_or_default();
     // An id in a schema's envelope is long whatever its type.
     if id.len() >= UNIQUE_ID_BYTES && !id.starts_with(b"{") {

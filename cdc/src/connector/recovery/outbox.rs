@@ -46,6 +46,8 @@ pub(super) struct Candidate {
     pub(super) xid: u32,
     /// Its place in the order of commits or of insertion, if that order may be truer than the one in use.
     pub(super) other_order: Option<i64>,
+    /// Whether it precedes the bound, and was selected only for its id.
+    pub(super) precedes_bound: bool,
     pub(super) cells: Vec<Cell>,
 }
 
@@ -197,13 +199,16 @@ impl<'a> Outbox<'a> {
 
         let (commit_key, other_order) = self.orders(&bound, has_forked).await?;
 
-        // Four values precede the columns, and the sizes of the withheld values follow them.
-        let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 5;
+        // Five values precede the columns, and the sizes of the withheld values follow them.
+        let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 6;
         let ids = TransactionIds::Xmin { next: self.next_xid };
+        let has_further_id = self.has_id_among(further_ids);
         let of_table = |(index, table): (usize, &Table)| {
             let time = self.time(index);
-            let condition = self.is_candidate(index, &bound, further_ids);
-            let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &other_order[index]];
+            let follows_bound = self.follows_bound(index, &bound);
+            let condition = format!("{follows_bound} OR {has_further_id}");
+            let precedes_bound = format!("(({follows_bound}) IS NOT TRUE)::int");
+            let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &other_order[index], &precedes_bound];
             let columns = table.limited_values(self.config.row_bytes_max);
             // A union needs equal types, but converting to text before the sort is slow.
             let values = if self.tables.len() == 1 {
@@ -230,9 +235,9 @@ impl<'a> Outbox<'a> {
     }
 
     /// SQL: whether a row of this table may be unpublished.
-    fn is_candidate(&self, table: usize, bound: &Bound, further_ids: &[String]) -> String {
+    fn follows_bound(&self, table: usize, bound: &Bound) -> String {
         let (time, ids) = (self.time(table), TransactionIds::Xmin { next: self.next_xid });
-        let follows_bound = match (bound.xid, self.chronologies[table].insert_time()) {
+        match (bound.xid, self.chronologies[table].insert_time()) {
             // A server that went back in time gives out the same transaction ids again.
             (Some(xid), Some(column)) if column.has_default() => {
                 format!(
@@ -243,12 +248,16 @@ impl<'a> Outbox<'a> {
             }
             (Some(xid), _) => ids.at_least(xid),
             (None, _) => format!("({time} < {}) IS NOT TRUE", timestamp(bound.time_ms - DAY_MS)),
-        };
-        if further_ids.is_empty() {
-            return follows_bound;
         }
-        let list = Vec::from_iter(further_ids.iter().map(|id| literal(id))).join(", ");
-        format!("{follows_bound} OR {}::text IN ({list})", identifier(&self.config.router.event_id))
+    }
+
+    /// SQL: whether a row has one of these ids.
+    fn has_id_among(&self, ids: &[String]) -> String {
+        if ids.is_empty() {
+            return "false".to_owned();
+        }
+        let list = Vec::from_iter(ids.iter().map(|id| literal(id))).join(", ");
+        format!("{}::text IN ({list})", identifier(&self.config.router.event_id))
     }
 
     /// SQL for the first sort key, and for each table's numbers of another order. If a key's rows contradict that order, either
@@ -355,12 +364,12 @@ impl Candidates<'_> {
         let (Some(table), time_ms, Some(xid)) = (table, number(1), number(2)) else {
             return Err(RecoveryError::Refused("the server returned a malformed row".to_owned()));
         };
-        let other_order = number(3);
-        cells.drain(..4);
+        let (other_order, precedes_bound) = (number(3), number(4) == Some(1));
+        cells.drain(..5);
         cells.truncate(self.outbox.tables[table].relation.columns.len() + 1);
         mark_withheld(&mut cells);
         limit_row(&mut cells, self.outbox.config.row_bytes_max);
-        Ok(Some(Candidate { table, time_ms, xid: xid as u32, other_order, cells }))
+        Ok(Some(Candidate { table, time_ms, xid: xid as u32, other_order, precedes_bound, cells }))
     }
 }
 

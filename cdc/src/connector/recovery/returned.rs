@@ -5,6 +5,7 @@
 use std::collections::HashSet;
 
 use super::Attempt;
+use super::comparison::event_hash;
 use super::error::Result;
 use super::outbox::Outbox;
 use super::tails::{self, header};
@@ -13,12 +14,14 @@ use crate::undone::Records;
 
 /// The most ids that one query looks for, and that the selection of the candidates names.
 const IDS_MAX: usize = 10_000;
-const TOO_MANY: &str = "the database again has more rows of events that were listed as undone than a recovery can compare, so \
-    subscriptions may lack some; redeliver their events with --undone";
+const TOO_MANY: &str = "the outbox has more ids of events that were listed as undone than a recovery can compare. If a second \
+    restore has brought their rows back, redeliver those events with --undone";
 
 #[derive(Debug, Default)]
 pub(super) struct ReturnedRows {
     pub(super) ids: Vec<String>,
+    /// The hashes of their undone records. A sequence may have given such an id to another event.
+    events: HashSet<u128>,
     is_truncated: bool,
 }
 
@@ -26,7 +29,7 @@ impl ReturnedRows {
     /// `listed` are the undone records of the connector's topics.
     pub(super) async fn find(attempt: &Attempt<'_>, outbox: &Outbox<'_>, listed: &[&Records]) -> Result<Self> {
         let Attempt { client, config, .. } = attempt;
-        let (mut returned, mut ids) = (Self::default(), Vec::new());
+        let (mut returned, mut events) = (Self::default(), Vec::new());
         for records in listed {
             let mut extent = Extent::of(client, &records.topic).await?;
             extent.0.retain(|(partition, _)| *partition == records.partition);
@@ -36,17 +39,25 @@ impl ReturnedRows {
 
             let mut reader = TopicReader::new(client, &records.topic, &extent).within(config.record_bytes_max());
             while let Some(polled) = reader.next().await? {
-                let undone = polled.iter().filter(|record| records.contains(record));
-                ids.extend(undone.filter_map(|record| header(record, "id")).map(tails::id_text));
-                if ids.len() >= IDS_MAX {
-                    returned.add_present(outbox, std::mem::take(&mut ids)).await?;
+                for record in polled.iter().filter(|record| records.contains(record)) {
+                    let id = header(record, "id");
+                    let hash = event_hash(&records.topic, id, &record.key, &record.value);
+                    events.extend(id.map(|id| (tails::id_text(id), hash)));
+                }
+                if events.len() >= IDS_MAX {
+                    returned.add_present(outbox, std::mem::take(&mut events)).await?;
                 }
             }
         }
-        if !ids.is_empty() {
-            returned.add_present(outbox, ids).await?;
+        if !events.is_empty() {
+            returned.add_present(outbox, events).await?;
         }
         Ok(returned)
+    }
+
+    /// Whether a row with this [`event_hash`] is that of an undone record.
+    pub(super) fn contains(&self, event: u128) -> bool {
+        self.events.contains(&event)
     }
 
     /// The risk to report if some of the rows are left out.
@@ -54,11 +65,17 @@ impl ReturnedRows {
         self.is_truncated.then(|| TOO_MANY.to_owned())
     }
 
-    async fn add_present(&mut self, outbox: &Outbox<'_>, ids: Vec<String>) -> Result<()> {
-        let absent = HashSet::<String>::from_iter(outbox.lacking(ids.clone()).await?);
-        self.ids.extend(ids.into_iter().filter(|id| !absent.contains(id)));
-        self.is_truncated |= self.ids.len() > IDS_MAX;
-        self.ids.truncate(IDS_MAX);
+    async fn add_present(&mut self, outbox: &Outbox<'_>, events: Vec<(String, u128)>) -> Result<()> {
+        let ids = events.iter().map(|(id, _)| id.clone()).collect();
+        let absent = HashSet::<String>::from_iter(outbox.lacking(ids).await?);
+        for (id, event) in events.into_iter().filter(|(id, _)| !absent.contains(id)) {
+            if self.ids.len() == IDS_MAX {
+                self.is_truncated = true;
+                break;
+            }
+            self.ids.push(id);
+            self.events.insert(event);
+        }
         Ok(())
     }
 }

@@ -341,6 +341,44 @@ async fn a_later_copy_after_too_early_a_one_delivers_the_events_whose_rows_have_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_only_reuses_an_undone_id_is_not_published_again() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "").await?;
+    project
+        .execute(
+            "CREATE SEQUENCE ids; ALTER TABLE pillion.outbox ALTER id DROP DEFAULT, ALTER id TYPE bigint USING 0;
+             ALTER TABLE pillion.outbox ALTER id SET DEFAULT nextval('ids')",
+        )
+        .await?;
+    let running = project.run_with_history().await?;
+    let running = project.lose_in_failover(running, &events(100, 100), 100).await?;
+    project.assert_waiting(&running, &[1, 2, 3]).await?;
+    project.execute(&format!("SELECT setval('ids', 3); {}", events(4, 4))).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await?;
+    // The service erases the payload, so the row matches no record.
+    project.execute("UPDATE pillion.outbox SET payload = '0' WHERE id = 4").await?;
+    // The stored horizon advances with the events.
+    let keep_sending = async {
+        loop {
+            project.send(5..=5).await?;
+            project.until_confirmed().await?;
+        }
+    };
+    tokio::select! {
+        anchored = project.until_anchored(&running) => anchored?,
+        failed = keep_sending => return failed,
+    }
+    project.stop(running).await?;
+
+    project.drop_slots().await?;
+    project.send(6..=6).await?;
+    let running = project.run().await?;
+    project.until_received(&running, 6).await?;
+    let received = project.received().await?;
+    assert!(received.lines().all(|payload| payload != "0"), "{received}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_restore_holds_exactly_the_events_that_its_topics_lack() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "").await?;
     let running = project.run_with_history().await?;
