@@ -93,7 +93,7 @@ def prove(replicas: ReplicaSet, real: Evidence, collect: Callable[[], Evidence],
     expect("replicas differ", compare(replicas.pillion, directories, seconds=0))
 
     # A member hangs, and then exits.
-    first.signal(signal.SIGSTOP)
+    first.freeze()
     try:
         replicas.wait_until_healthy(seconds=0)
     except Failed:

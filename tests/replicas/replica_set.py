@@ -70,8 +70,8 @@ class Member:
         shutil.rmtree(wiped, ignore_errors=True)
         self.data.rename(wiped)
 
-    def take_copy(self) -> None:
-        """Copies the directory of the running member as a volume snapshot does: all files at one instant."""
+    def freeze(self) -> None:
+        """Stops the process, and waits until the signal has reached all of its threads."""
         self.signal(signal.SIGSTOP)
         threads = Path(f"/proc/{self._program.process.pid}/task")
 
@@ -83,6 +83,10 @@ class Member:
                 return False
 
         wait_for(f"{self.host.name} to stop", has_stopped, pause=0.005)
+
+    def take_copy(self) -> None:
+        """Copies the directory of the running member as a volume snapshot does: all files at one instant."""
+        self.freeze()
         run(["cp", "--archive", self.data, self.older_copy])
         self.signal(signal.SIGCONT)
 
