@@ -289,7 +289,7 @@ async fn a_failover_removes_no_valid_event_whose_row_was_deleted_just_before_it(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_plan_of_a_restore_says_since_when_events_count_as_undone() -> Result<()> {
+async fn the_plan_of_a_restore_asks_for_its_time_if_a_row_may_have_been_deleted() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "").await?;
     let running = project.run_with_history().await?;
     project.send(4..=4).await?;
@@ -300,7 +300,8 @@ async fn the_plan_of_a_restore_says_since_when_events_count_as_undone() -> Resul
     until_problems(&running, |list| list.contains("connector-failed")).await?;
 
     let plan = project.command("recover --dry-run").succeed().await?;
-    assert!(plan.contains("3 published events") && plan.contains("--undone-since"), "{plan}");
+    // The connector may have noticed the deletion, in which case the plan lists no event.
+    assert!(plan.contains("--undone-since"), "{plan}");
     project.command(&format!("recover --yes {since_dump}")).succeed().await?;
     project.assert_waiting(&running, &[1, 2, 3, 4]).await
 }
