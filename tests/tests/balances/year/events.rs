@@ -187,6 +187,8 @@ async fn lose_commit(year: &mut Year) -> Result<()> {
     maybe_interrupt(year).await?;
     // A server that has restarted since its promotion does not report where the loss begins, so a person confirms the list.
     if server_start(year).await? != started {
+        // Waiting for a person is no part of the minute for which the topics keep their records.
+        retention::suspend_expiry(year).await?;
         let is_asked = || year.count_questions() > questions;
         let receiver = &year.services[1].database;
         wait_for("the list or a question", || async {
