@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use pillion_test_kit::{Pillion, http, wait_for};
 
 use super::checks::{named_events, only_lost_commits};
-use super::events::STANDBY;
+use super::events::{STANDBY, recover_recently};
 use super::{Year, command, write_settings};
 use crate::databases::{count, until_some};
 
@@ -14,6 +14,12 @@ const UNDONE: &str = "effects WHERE key = 'undone'";
 
 /// A bad deploy sends a deposit, and both databases are restored to the moment before it, at new addresses.
 pub(super) async fn restore_point_in_time(year: &mut Year) -> Result<()> {
+    // The restored backup may have a horizon after the recovery point. Pillion then compares the rows of the last two minutes
+    // or since the last recovery, and the topics of this short year reach back only one minute.
+    for _ in 0..2 {
+        recover_recently(year).await?;
+        year.services.reverse();
+    }
     year.stop_senders().await?;
     only_lost_commits(year).await?;
     // The records that have been noted must keep their offsets.

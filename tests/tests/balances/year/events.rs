@@ -153,13 +153,18 @@ async fn switch_as_planned(year: &mut Year) -> Result<()> {
     year.until_caught_up().await
 }
 
+/// Makes the first service's connector recover, so that no later recovery compares earlier rows.
+pub(super) async fn recover_recently(year: &mut Year) -> Result<()> {
+    drop_slot(year).await?;
+    year.until_caught_up().await?;
+    retention::suspend_expiry(year).await
+}
+
 /// A failover loses a handled deposit, one that waits for a worker, and some effects of the other service's events.
 async fn lose_commit(year: &mut Year) -> Result<()> {
     // After such a failover, pillion compares the rows of the last two minutes or since the last recovery. The topics of
     // this short year reach back only one minute.
-    drop_slot(year).await?;
-    year.until_caught_up().await?;
-    retention::suspend_expiry(year).await?;
+    recover_recently(year).await?;
     let [service, other] = &mut year.services;
     service.stop_senders().await?;
     let mut standby = service.database.standby("standby", &STANDBY).await?;
