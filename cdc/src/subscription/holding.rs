@@ -21,7 +21,7 @@ use crate::undone::{Restore, UndoneError};
 
 /// The allowance for the difference between the clocks of the broker and the database.
 const CLOCK_MARGIN_MS: i64 = 300_000;
-/// The number of waiting rows that are looked for in one pass over their topics.
+/// The maximum number of waiting rows to compare in one scan of their topics.
 const PAGE_ROWS: u32 = 20_000;
 
 /// A waiting row, and the place of its record when it was delivered.
