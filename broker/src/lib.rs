@@ -61,7 +61,7 @@ pub mod internal {
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
     pub use crate::server::member::handle::{advise_restore, share_verdict};
-    pub use crate::server::observer::backlog::{Backlog, GroupBacklog, visit_backlogs};
+    pub use crate::server::observer::backlog::{Backlog, GroupBacklog, oldest_transactional_id, visit_backlogs};
     pub use crate::server::observer::credentials_version;
     pub use crate::server::observer::partitions::{
         InFlight, Position, aborted_reads, deleted_topics, failed_declarations, in_flight, log_ranges, positions,

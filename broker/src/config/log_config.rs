@@ -30,6 +30,8 @@ pub(crate) struct LogConfig {
     pub(crate) retains_from_append: bool,
     /// Whether clients are shown only committed records (`transaction.visibility`).
     pub(crate) has_committed_view: bool,
+    /// Whether the topic has the settings with which Kafka Streams creates a changelog.
+    pub(crate) has_changelog_settings: bool,
     /// Bytes that are kept; −1 for all (`retention.bytes`).
     pub(crate) retention_bytes: i64,
     /// Milliseconds that a deleted segment's files stay under another name (`file.delete.delay.ms`).
@@ -65,6 +67,7 @@ impl Default for LogConfig {
             retention_ms: WEEK_MS,
             retains_from_append: false,
             has_committed_view: false,
+            has_changelog_settings: false,
             retention_bytes: -1,
             file_delete_delay_ms: 60_000,
             delete: true,
@@ -114,6 +117,7 @@ impl LogConfig {
             retention_ms: topic.retention_ms(),
             retains_from_append: topic.retains_from_append(),
             has_committed_view: topic.has_committed_view(),
+            has_changelog_settings: cleanup.compact && topic.entries().contains_key("message.timestamp.type"),
             retention_bytes: topic.retention_bytes(),
             file_delete_delay_ms: topic.file_delete_delay_ms(),
             delete: cleanup.delete,

@@ -52,6 +52,11 @@ impl Partition {
         (position <= open.first_offset && log.has_records_from(last_offset + 1)).then_some(last_offset)
     }
 
+    /// The producer id of the oldest open transaction.
+    pub(crate) fn oldest_open_producer(&self) -> Option<i64> {
+        self.state.lock().log.producers().open_transactions().next().map(|open| open.producer_id)
+    }
+
     /// Adds its numbers to its topic's.
     pub(crate) fn add_to(&self, topic: &mut TopicSnapshot) {
         topic.fetched_bytes += self.fetched_bytes.load(Ordering::Relaxed);

@@ -235,7 +235,12 @@ impl Partition {
             self.when_durable(self.offsets().log_end_offset, Box::new(move |synced| drop(tell.send(synced))));
             let _ = told.recv_timeout(SYNC_WAIT_MAX);
         }
-        largest.map_or(Ok(None), |timestamp| self.first_at_or_after(timestamp, isolation))
+        let Some(largest) = largest else { return Ok(None) };
+        let first_at_or_after = |timestamp| self.first_at_or_after(timestamp, isolation);
+        if self.offsets().log_start_offset == 0 {
+            return first_at_or_after(largest);
+        }
+        newest_up_to(largest, first_at_or_after)
     }
 
     pub(super) fn readable(&self) -> Result<parking_lot::MutexGuard<'_, State>, LogError> {
@@ -248,6 +253,31 @@ impl Partition {
             None => Ok(state),
         }
     }
+}
+
+/// The first record with the largest timestamp, which is at most `bound`.
+///
+/// Batches and segments keep the largest timestamp that they ever had, so `bound` may belong to a record before the log's
+/// start. A binary search then finds the largest remaining one.
+pub(super) fn newest_up_to(
+    bound: i64,
+    first_at_or_after: impl Fn(i64) -> Result<Option<TimestampedOffset>, LogError>,
+) -> Result<Option<TimestampedOffset>, LogError> {
+    if let Some(found) = first_at_or_after(bound)? {
+        return Ok(Some(found));
+    }
+    let (mut candidates, mut newest) = (0..bound, None);
+    while !candidates.is_empty() {
+        let middle = candidates.start.midpoint(candidates.end - 1);
+        match first_at_or_after(middle)? {
+            Some(found) => {
+                candidates.start = found.timestamp.max(middle).saturating_add(1);
+                newest = Some(found);
+            }
+            None => candidates.end = middle,
+        }
+    }
+    Ok(newest)
 }
 
 impl State {

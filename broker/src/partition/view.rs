@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use pillion_wire::records::BatchHeader;
 
+use super::reading::newest_up_to;
 use super::scan::{Scan, Wanted};
 use super::{Isolation, Partition, State};
 use crate::storage::log::{LogError, ReadFrom, TimestampedOffset};
@@ -18,6 +19,9 @@ const STEP_BYTES: usize = 128 << 10;
 const INLINE_STEPS_MAX: usize = 3;
 /// How often a search starts again because retention has deleted the offsets that it was reading.
 const ATTEMPTS_MAX: usize = 8;
+
+/// The end of the name of each topic in which Kafka Streams keeps a store's state.
+const CHANGELOG_SUFFIX: &str = "-changelog";
 
 /// The results of earlier searches.
 #[derive(Default)]
@@ -31,9 +35,22 @@ pub(super) struct ViewCache {
 }
 
 impl Partition {
-    /// Whether clients are shown the committed view.
+    /// Whether the partition is kept and measured for clients of the committed view.
     pub(crate) fn has_view(&self) -> bool {
         !self.internal && self.state.lock().log.config().has_committed_view
+    }
+
+    /// Whether every client reads the real log, even on a broker with the committed view.
+    ///
+    /// That includes the changelogs of Kafka Streams. Its members keep their transactions open during a rebalance, while the
+    /// group's leader asks for the changelogs' ends. A wait for those transactions would last until they time out.
+    pub(crate) fn is_exempt_from_view(&self) -> bool {
+        self.internal || self.topic.ends_with(CHANGELOG_SUFFIX) && self.state.lock().log.config().has_changelog_settings
+    }
+
+    /// Whether the outcome of every record below `offset` is known.
+    pub(crate) fn is_decided_below(&self, offset: i64) -> bool {
+        self.state.lock().last_stable_offset() >= offset
     }
 
     /// The offset after the last visible record below the last stable offset, and at least the log's start.
@@ -59,8 +76,22 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::visible_end`], but committed records after an open transaction count too. Kafka Streams restores its
-    /// state up to this offset, and would otherwise miss them.
+    /// As [`Partition::visible_end`], without the records from `offset` on. `offset` must be the start of a batch.
+    ///
+    /// # Errors
+    /// As [`Partition::visible_end`].
+    pub(crate) fn visible_end_below(&self, offset: i64, source: ReadFrom) -> Result<i64, LogError> {
+        let end = self.visible_end(source)?;
+        if end <= offset {
+            return Ok(end);
+        }
+        repeat_if_deleted(|| {
+            let start = self.offsets().log_start_offset;
+            Ok(self.end_within(start..offset, source)?.unwrap_or(start))
+        })
+    }
+
+    /// As [`Partition::visible_end`], but committed records after an open transaction count too.
     ///
     /// # Errors
     /// As [`Partition::visible_end`].
@@ -78,13 +109,15 @@ impl Partition {
     /// The offset that is reported for a group's commit. One in the hidden batches at the log's end is lowered, because
     /// sarama resets a position that is beyond the end, and other tools would show a negative lag.
     ///
+    /// An offset after undecided records stays. The group may have read them before a power cut removed their marker.
+    ///
     /// # Errors
     /// As [`Partition::visible_end`].
     pub(crate) fn visible_position(&self, offset: i64, source: ReadFrom) -> Result<i64, LogError> {
-        if offset <= 0 || offset > self.offsets().log_end_offset {
+        if offset <= 0 || !self.is_decided_below(offset) {
             return Ok(offset);
         }
-        Ok(offset.min(self.committed_end(source)?))
+        Ok(offset.min(self.visible_end(source)?))
     }
 
     /// Scans forward until a scan has a visible batch in `offsets`, which must be stable. That batch is whole even if it
@@ -151,16 +184,17 @@ impl Partition {
             };
             // The time index also covers markers, so it can only exclude the batches that are older than the last one.
             let mut largest = last.max_timestamp.max(0);
-            let Some(first) = self.first_at_or_after(largest, isolation)? else { return Ok(None) };
-            Steps::new(ReadFrom::Disk).find(self, first.offset..end, |header| {
-                largest = largest.max(header.max_timestamp);
-                false
-            })?;
-            self.first_visible_at_or_after(largest, isolation)
+            if let Some(first) = self.first_at_or_after(largest, isolation)? {
+                Steps::new(ReadFrom::Disk).find(self, first.offset..end, |header| {
+                    largest = largest.max(header.max_timestamp);
+                    false
+                })?;
+            }
+            newest_up_to(largest, |timestamp| self.first_visible_at_or_after(timestamp, isolation))
         })
     }
 
-    /// The end that ListOffsets reports.
+    /// The end for a client that does not wait for open transactions.
     ///
     /// # Errors
     /// As [`Partition::visible_end`].

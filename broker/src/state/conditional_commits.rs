@@ -56,6 +56,15 @@ impl BrokerState {
         self.conditional_commits.needs_recovery.store(needs_recovery, Ordering::Release);
     }
 
+    /// Whether a commit that consumers saw before a crash may still lack its marker.
+    pub(crate) fn is_recovering_commits(&self) -> bool {
+        let needs_recovery = &self.conditional_commits.needs_recovery;
+        if needs_recovery.load(Ordering::Acquire) && self.transactions.recovery() == Recovery::Complete {
+            needs_recovery.store(false, Ordering::Release);
+        }
+        needs_recovery.load(Ordering::Acquire)
+    }
+
     /// Waits until the last run's conditional commits are resolved. Returns false if that is blocked, or after `timeout`.
     pub(crate) async fn await_commit_recovery(&self, timeout: Duration) -> bool {
         let needs_recovery = &self.conditional_commits.needs_recovery;

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::{Backlog, GroupBacklog, visit_backlogs};
+use pillion_broker::internal::{Backlog, GroupBacklog, oldest_transactional_id, visit_backlogs};
 use pillion_cdc::internal::subscription::SubscriptionState::{Degraded, Delivering, Standby};
 
 use super::problem::age;
@@ -24,6 +25,7 @@ const ARRIVAL_CHECKS: u8 = 4;
 /// They take about 700 kB.
 const PARTITIONS_MAX: usize = 14_000;
 const PROBLEMS_MAX: usize = 50;
+const SHOWN_ID_CHARS_MAX: usize = 200;
 
 /// The partitions in which a group has a backlog or no commit, by a hash of the group and the partition.
 #[derive(Default)]
@@ -67,7 +69,8 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
             group.has_members = matches!(own.status.snapshot().state, Delivering | Degraded | Standby);
             group.partitions.retain(|it| group.has_members && includes(&it.topic));
         }
-        let mut problem = positions.problem(&group, now);
+        let mut problem =
+            positions.problem(&group, now, |topic, partition| oldest_transactional_id(&broker, topic, partition));
         if let Some(name) = group.name.strip_prefix(SUBSCRIPTION_PREFIX) {
             problem = problem.map(|problem| of_subscription(problem, name, group.has_members, watched));
         } else if let Some(services) = &mut services {
@@ -109,8 +112,26 @@ pub(super) fn hide_explained(problems: &mut Vec<Problem>) {
     problems.retain(|it| it.code != codes::GROUP_STALLED.name || !groups.contains(&it.reveals.group));
 }
 
+/// A client chooses its transactional id, so that is shortened and cannot end its quotes or mark a command.
+fn open_transaction_fix(transactional_id: Option<&str>) -> String {
+    let producer = match transactional_id {
+        Some(id) => {
+            let shown = String::from_iter(id.chars().take(SHOWN_ID_CHARS_MAX)).replace('`', "'");
+            format!("the producer with the transactional id {shown:?}")
+        }
+        None => "its producer".to_owned(),
+    };
+    format!("An open Kafka transaction holds them back. Restart {producer}, or wait for its timeout.")
+}
+
 impl Positions {
-    pub(super) fn problem(&mut self, group: &GroupBacklog, now: Instant) -> Option<Problem> {
+    /// `transactional_id` names the oldest open transaction of a topic's partition.
+    pub(super) fn problem(
+        &mut self,
+        group: &GroupBacklog,
+        now: Instant,
+        transactional_id: impl FnOnce(&str, i32) -> Option<Arc<str>>,
+    ) -> Option<Problem> {
         let waits = group.partitions.iter().filter_map(|it| Some((self.wait(group, it, now)?, it)));
         let (Wait { time, cause }, Backlog { topic, partition, position, .. }) = waits
             .filter(|(wait, _)| wait.time >= WARNING_TIME)
@@ -125,8 +146,7 @@ impl Positions {
         let is_critical = group.has_members && commits && cause != Cause::Uncommitted && time >= CRITICAL_TIME;
         let mut problem = codes::GROUP_STALLED.of(&Subject::named("group", &group.name), detail);
         if let Cause::OpenTransaction(_) = cause {
-            problem = problem
-                .with_fix("An open Kafka transaction holds them back. Restart its producer, or wait for its timeout.");
+            problem = problem.with_fix(open_transaction_fix(transactional_id(topic, *partition).as_deref()));
         } else if group.has_members {
             problem = problem.with_fix("Fix or restart its consumers. `pillion group describe NAME` lists them.");
         }

@@ -128,7 +128,14 @@ impl Accept {
         };
         let (broker, resources) = (Arc::clone(&self.broker), Arc::clone(&self.resources));
         let (id, listener) = (ConnectionId::next(), Arc::clone(&self.listener));
-        let session = Session { id, listener, peer, principal: Principal::Anonymous, reads_whole_log: Arc::default() };
+        let session = Session {
+            id,
+            listener,
+            peer,
+            principal: Principal::Anonymous,
+            reads_whole_log: Arc::default(),
+            is_own_client: Arc::default(),
+        };
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&broker.metrics));
         let (security, began) = (Arc::clone(&self.security), self.began);
         // Boxed, so that an established connection does not keep the memory of its login.

@@ -167,7 +167,14 @@ async fn call_handler(
     // No response that is relayed contains an address.
     let listener =
         Arc::new(Listener { name: listener, advertised_host: String::new(), advertised_port: 0, bound: peer });
-    let session = Session { id: ConnectionId::next(), listener, peer, principal, reads_whole_log: Arc::default() };
+    let session = Session {
+        id: ConnectionId::next(),
+        listener,
+        peer,
+        principal,
+        reads_whole_log: Arc::default(),
+        is_own_client: Arc::default(),
+    };
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
     let (responder, response) = Responder::for_peer(correlation_id, api_version);
     let flow = dispatch_forwarded(broker, resources, session, (api, header, body), responder)?;

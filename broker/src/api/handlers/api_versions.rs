@@ -22,6 +22,8 @@ const ANY_NODE: i32 = -1;
 /// The software name of pillion's connectors and subscriptions, which need the real offsets of markers and open transactions.
 /// Every release sends it, so an older connector also works with a broker that has the committed view.
 const WHOLE_LOG_READER: &str = "pillion";
+/// The software name of pillion's command line, console and client library.
+const OWN_CLIENT: &str = "pillion-client";
 
 /// Answers the list.
 pub(crate) fn handle(call: Call, request: ApiVersionsRequest) -> Flow {
@@ -41,6 +43,7 @@ pub(crate) fn response(
     }
     let is_connector = request.client_software_name == WHOLE_LOG_READER;
     session.reads_whole_log.store(is_connector, Ordering::Relaxed);
+    session.is_own_client.store(request.client_software_name == OWN_CLIENT, Ordering::Relaxed);
     let extension = (is_connector && broker.supports_conditional_commits()).then_some(&features::CONDITIONAL_COMMIT);
     let announced = || FEATURES.iter().chain(extension);
     let lowest = if version == 3 { 1 } else { 0 };

@@ -19,13 +19,17 @@ use crate::api::replica_set::{check_coordinator, commits_blocked};
 use crate::coordinator::share::coordinator::Progress;
 use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
+use crate::storage::log::{LogError, ReadFrom};
 
 pub(crate) fn handle(call: Call, request: DescribeShareGroupOffsetsRequest) -> Flow {
     waiting(async move {
         let (access, mut seen, mut groups) = (call.access(), HashSet::new(), Vec::new());
         for group in request.groups {
             if seen.insert(group.group_id.clone()) {
-                let described = describe(&call.broker, &access, &group).await;
+                let mut described = describe(&call.broker, &access, &group).await;
+                if let Some(topics) = described.as_mut().ok().filter(|_| call.has_view()) {
+                    lower_to_view(&call.broker, topics).await;
+                }
                 let (error_code, topics) =
                     described.map_or_else(|code| (code, Vec::new()), |topics| (ErrorCode::None, topics));
                 groups.push(Group {
@@ -38,6 +42,25 @@ pub(crate) fn handle(call: Call, request: DescribeShareGroupOffsetsRequest) -> F
         }
         call.answer(&DescribeShareGroupOffsetsResponse { throttle_time_ms: 0, groups });
     })
+}
+
+/// Lowers the start offsets that are in the hidden batches at a log's end, as OffsetFetch does for other groups.
+async fn lower_to_view(broker: &BrokerState, topics: &mut [TopicOffsets]) {
+    for listed in topics {
+        let Some(topic) = broker.topics.by_name(&listed.topic_name) else { continue };
+        for one in &mut listed.partitions {
+            let partition = topic.partition(one.partition_index).filter(|partition| !partition.is_exempt_from_view());
+            let (Some(partition), start) = (partition.cloned(), one.start_offset) else { continue };
+            let position = match partition.visible_position(start, ReadFrom::Memory) {
+                Err(LogError::NotCached) => {
+                    let read = tokio::task::spawn_blocking(move || partition.visible_position(start, ReadFrom::Disk));
+                    read.await.unwrap_or(Ok(start))
+                }
+                position => position,
+            };
+            one.start_offset = position.unwrap_or(start);
+        }
+    }
 }
 
 async fn describe(broker: &BrokerState, access: &Access, group: &RequestGroup) -> Result<Vec<TopicOffsets>, ErrorCode> {

@@ -5,7 +5,9 @@
 //! tiered storage, so −4 is the earliest, and −5 and −6 are unknown. An older version or another negative number gets
 //! UNSUPPORTED_VERSION, as Kafka 4.4 answers, even for a partition that is not there. What a reader of committed
 //! records cannot fetch yet is not found. Looking inside batches may wait for the disk, so a request with a timestamp
-//! leaves the event loop.
+//! leaves the event loop. In the committed view, a request may first [wait for open transactions](undecided).
+
+mod undecided;
 
 use std::collections::HashSet;
 use std::time::Instant;
@@ -16,6 +18,7 @@ use pillion_wire::messages::list_offsets::{
 };
 use pillion_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
+use self::undecided::Arrival;
 use super::blocking;
 use super::leader_epoch::check_leader_epoch;
 use crate::api::dispatch::{Call, Flow};
@@ -36,18 +39,24 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 pub(crate) fn handle(call: Call, request: ListOffsetsRequest) -> Flow {
     let looks_inside =
         |partition: &ListOffsetsPartition| partition.timestamp >= 0 || partition.timestamp == MAX_TIMESTAMP;
+    let arrival = Arrival::of(&call, &request);
+    let is_waiting = !arrival.is_decided(&call.broker);
     // The end of the committed view may have to be read from the disk too.
-    if call.has_view() || request.topics.iter().flat_map(|topic| &topic.partitions).any(looks_inside) {
-        return blocking(move || {
-            let response = list(&call, &request);
-            call.answer(&response);
-        });
+    let may_block = call.has_view() || request.topics.iter().flat_map(|topic| &topic.partitions).any(looks_inside);
+    let respond = move |call: Call, arrival: &Arrival| {
+        let response = list(&call, &request, arrival);
+        call.answer(&response)
+    };
+    if is_waiting {
+        undecided::park(call, arrival, respond)
+    } else if may_block {
+        blocking(move || drop(respond(call, &arrival)))
+    } else {
+        respond(call, &arrival)
     }
-    let response = list(&call, &request);
-    call.answer(&response)
 }
 
-fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+fn list(call: &Call, request: &ListOffsetsRequest, arrival: &Arrival) -> ListOffsetsResponse {
     let (broker, version) = (&call.broker, call.version());
     let (repeated, client) = (repeated(request), call.client_name());
     let topics = request.topics.iter().map(|asked| {
@@ -67,8 +76,15 @@ fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
                     check_leader(broker)?;
                     check_leader_epoch(partition.current_leader_epoch, broker.leader_epoch())?;
                     let isolation = Isolation::from_level(request.isolation_level);
-                    let has_view = call.has_view() && !held.is_internal();
-                    let (mut found, mut epoch) = find(held, partition.timestamp, isolation, has_view)?;
+                    let (mut found, mut epoch) = match arrival.awaited_end(held) {
+                        Some(end) => {
+                            let is_decided = arrival.is_partition_decided(held, broker);
+                            find_after_wait(held, partition.timestamp, end, is_decided)?.ok_or(unavailable(version))?
+                        }
+                        None => {
+                            find(held, partition.timestamp, isolation, call.has_view() && !held.is_exempt_from_view())?
+                        }
+                    };
                     if let Some(rejoining) = &broker.rejoining
                         && partition.timestamp == LATEST
                         && rejoining.is_resetting(&client, &asked.name, index, Instant::now())
@@ -122,6 +138,31 @@ fn check_version(timestamp: i64, version: i16) -> Result<(), ErrorCode> {
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     if version < since { Err(ErrorCode::UnsupportedVersion) } else { Ok(()) }
+}
+
+/// The retriable error for an offset that is not known yet, which Kafka returns after an election (KIP-207).
+fn unavailable(version: i16) -> ErrorCode {
+    if version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable }
+}
+
+/// As [`find`], for a request that has waited for the transactions below `arrival_end`. Returns `None` if the result depends
+/// on one that is still open.
+fn find_after_wait(
+    partition: &Partition,
+    timestamp: i64,
+    arrival_end: i64,
+    is_decided: bool,
+) -> Result<Option<(TimestampedOffset, Option<i32>)>, ErrorCode> {
+    if !is_decided && timestamp < 0 {
+        return Ok(None);
+    }
+    let (mut found, epoch) = find(partition, timestamp, Isolation::ReadCommitted, true)?;
+    if timestamp == LATEST {
+        // A consumer that starts at the end must not skip the records that were written during its wait.
+        found.offset =
+            partition.visible_end_below(arrival_end, ReadFrom::Disk).map_err(|error| ErrorCode::from(&error))?;
+    }
+    Ok((is_decided || found.offset >= 0).then_some((found, epoch)))
 }
 
 /// The offset and the epoch of the record there, −1 for what there is not; no epoch where no record ever was, for there

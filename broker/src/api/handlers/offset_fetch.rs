@@ -91,9 +91,10 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
 fn lower_to_view(topics: &TopicsSnapshot, groups: &mut [OffsetFetchResponseGroup], source: ReadFrom) -> bool {
     for listed in groups.iter_mut().flat_map(|group| &mut group.topics) {
         let topic = topics.by_name(&listed.name).or_else(|| topics.by_id(&listed.topic_id));
-        let Some(topic) = topic.filter(|topic| !topic.is_internal()) else { continue };
+        let Some(topic) = topic else { continue };
         for one in &mut listed.partitions {
-            match topic.partition(one.partition_index).map(|log| log.visible_position(one.committed_offset, source)) {
+            let partition = topic.partition(one.partition_index).filter(|partition| !partition.is_exempt_from_view());
+            match partition.map(|partition| partition.visible_position(one.committed_offset, source)) {
                 Some(Ok(offset)) => one.committed_offset = offset,
                 Some(Err(LogError::NotCached)) => return false,
                 // The consumer's fetch reports a log that cannot be read.

@@ -32,4 +32,6 @@ pub(crate) struct Session {
     pub(crate) principal: Principal,
     /// Whether the client is exempt from the committed view. Its ApiVersions request decides that.
     pub(crate) reads_whole_log: Arc<AtomicBool>,
+    /// Whether the client is pillion's command line, console or client library, by its ApiVersions request.
+    pub(crate) is_own_client: Arc<AtomicBool>,
 }

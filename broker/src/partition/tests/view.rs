@@ -20,6 +20,12 @@ enum Step {
     /// Retention down to these bytes, with a power cut after this many disk operations.
     Retain(i64, Option<u64>),
     Restart(u64),
+    /// A power cut that removes the marker of a commit whose records a group has read. The next `End` writes it again.
+    LoseMarker(i64, u64),
+    /// A client asks for the `read_uncommitted` end, and waits for the open transactions.
+    AskForEnd,
+    /// DeleteRecords removes this many offsets of the committed records.
+    Delete(i64),
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -29,7 +35,10 @@ fn step() -> impl Strategy<Value = Step> {
         8 => (1..3_i64, any::<bool>()).prop_map(|(producer, commit)| Step::End(producer, commit)),
         3 => Just(Step::Compact),
         2 => (prop_oneof![Just(0), 0..900_i64], prop::option::of(0..45_u64)).prop_map(|(bytes, cut)| Step::Retain(bytes, cut)),
-        1 => any::<u64>().prop_map(Step::Restart),
+        2 => any::<u64>().prop_map(Step::Restart),
+        2 => (1..3_i64, any::<u64>()).prop_map(|(producer, seed)| Step::LoseMarker(producer, seed)),
+        3 => Just(Step::AskForEnd),
+        1 => (1..4_i64).prop_map(Step::Delete),
     ]
 }
 
@@ -43,6 +52,10 @@ struct Run {
     /// The model: timestamps by offset, for the committed records and for each open transaction.
     committed: BTreeMap<i64, i64>,
     open: BTreeMap<i64, BTreeMap<i64, i64>>,
+    /// The open transactions that are committed, but have lost their markers.
+    unmarked: BTreeSet<i64>,
+    /// The high watermark at the arrival of each request for the end.
+    arrivals: Vec<i64>,
 }
 
 impl Run {
@@ -63,7 +76,18 @@ impl Run {
         let partition = partition_with(&disk, Durability::Sync, config);
         let checkpoint = partition.checkpoint();
         let now_ms = crate::clock::now_ms();
-        Self { disk, partition, config, checkpoint, now_ms, sequences: [0; 3], committed: [].into(), open: [].into() }
+        Self {
+            disk,
+            partition,
+            config,
+            checkpoint,
+            now_ms,
+            sequences: [0; 3],
+            committed: [].into(),
+            open: [].into(),
+            unmarked: [].into(),
+            arrivals: Vec::new(),
+        }
     }
 
     fn apply(&mut self, step: Step) {
@@ -71,6 +95,7 @@ impl Run {
         match step {
             Step::Write(producer, records) => self.write(producer, &records),
             Step::End(producer, commit) => {
+                let commit = self.unmarked.remove(&producer) || commit;
                 // As in Kafka, a producer whose records have expired may be forgotten, and a new marker then resets its sequence.
                 if !self.partition.has_producer(producer) {
                     self.sequences[producer as usize] = 0;
@@ -89,7 +114,22 @@ impl Run {
             Step::Compact => {}
             Step::Retain(bytes, cut) => self.retain(bytes, cut),
             Step::Restart(seed) => self.restart(seed),
+            Step::LoseMarker(producer, seed) => {
+                self.unmarked.insert(producer);
+                self.restart(seed);
+            }
+            Step::AskForEnd => self.arrivals.push(self.partition.offsets().high_watermark),
+            Step::Delete(_) if self.config.compact => {}
+            Step::Delete(count) => self.delete(count),
         }
+    }
+
+    fn delete(&mut self, count: i64) {
+        let start = (self.partition.offsets().log_start_offset + count).min(self.end_below(self.stable()));
+        self.partition.plan_start(start).unwrap();
+        self.partition.end_plan(true);
+        self.committed.retain(|offset, _| *offset >= start);
+        self.write_checkpoint();
     }
 
     fn write(&mut self, id: i64, records: &[(u8, i64, bool)]) {
@@ -177,10 +217,34 @@ impl Run {
         last.map_or(0, |(offset, _)| offset + 1).max(self.partition.offsets().log_start_offset)
     }
 
+    /// The offset of the first undecided record.
+    fn stable(&self) -> i64 {
+        self.open.values().flat_map(BTreeMap::keys).copied().min().unwrap_or(i64::MAX)
+    }
+
+    /// A waiting request gets its end exactly when nothing before its arrival is undecided. No group is sent back to a record.
+    fn check_undecided(&self) {
+        let partition = &self.partition;
+        // Records that have expired cannot become visible, whatever their outcome.
+        let decided = self.stable().max(partition.offsets().log_start_offset);
+        for &arrival in &self.arrivals {
+            assert_eq!(partition.is_decided_below(arrival), decided >= arrival, "a request at {arrival}");
+            if decided >= arrival {
+                let end = as_handlers_do(|source| partition.visible_end_below(arrival, source));
+                assert_eq!(end, self.end_below(arrival), "the end for a request at {arrival}");
+            }
+        }
+        let unmarked = self.unmarked.iter().filter_map(|producer| self.open.get(producer)).flat_map(BTreeMap::keys);
+        for position in self.committed.keys().chain(unmarked).map(|offset| offset + 1) {
+            assert_eq!(as_handlers_do(|source| partition.visible_position(position, source)), position);
+        }
+    }
+
     fn check(&self, bytes_max: usize, timestamp: i64) {
+        self.check_undecided();
         let partition = &self.partition;
         let start = partition.offsets().log_start_offset;
-        let stable = self.open.values().flat_map(BTreeMap::keys).copied().min().unwrap_or(i64::MAX);
+        let stable = self.stable();
         for (isolation, bound) in [(Isolation::ReadCommitted, stable), (Isolation::ReadUncommitted, i64::MAX)] {
             let end = as_handlers_do(|source| partition.listed_end(isolation, source));
             assert_eq!(end, self.end_below(bound), "the end for {isolation:?}");
@@ -284,4 +348,14 @@ fn the_end_follows_the_last_record_when_a_tombstone_has_expired() {
         run.check(4096, 0);
     }
     assert_eq!(run.partition.visible_end(ReadFrom::Disk).unwrap(), 1);
+}
+
+#[test]
+fn the_largest_timestamp_is_found_among_the_records_that_remain_of_a_batch() {
+    let mut run = Run::new(4096, false);
+    run.write(0, &[(0, 30, false), (1, 7, false), (2, 9, false), (3, 9, false)]);
+    run.delete(1);
+    run.check(4096, 0);
+    let found = run.partition.with_max_timestamp(Isolation::ReadUncommitted).unwrap().unwrap();
+    assert_eq!((found.offset, found.timestamp), (2, 9));
 }

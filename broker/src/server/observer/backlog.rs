@@ -55,6 +55,16 @@ impl Backlog {
     }
 }
 
+/// The transactional id of a partition's oldest open transaction.
+pub fn oldest_transactional_id(observer: &BrokerObserver, topic: &str, partition: i32) -> Option<Arc<str>> {
+    let state = observer.observed.state.upgrade()?;
+    let producer_id = state.topics.by_name(topic)?.partition(partition)?.oldest_open_producer()?;
+    state.transactions.shards().find_map(|shard| {
+        let all = shard.ask(|core, _| core.list(crate::clock::now_ms())).ok()?;
+        all.into_iter().find(|listed| listed.producer_id == producer_id).map(|listed| listed.transactional_id)
+    })
+}
+
 /// Visits every group, whatever the observer's user may describe. It may block.
 pub fn visit_backlogs(observer: &BrokerObserver, visit: &mut dyn FnMut(GroupBacklog)) {
     let Some(state) = observer.observed.state.upgrade() else { return };

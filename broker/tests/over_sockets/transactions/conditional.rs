@@ -5,13 +5,17 @@ use std::path::Path;
 use pillion_broker::Disk;
 use pillion_broker::internal::backup::CutError;
 use pillion_broker::internal::losses::{self, Loss};
+use pillion_wire::ErrorCode;
 use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
-use pillion_wire::messages::ApiVersionsRequest;
+use pillion_wire::messages::offset_fetch::OffsetFetchRequestTopic;
+use pillion_wire::messages::{ApiVersionsRequest, ListOffsetsRequest, OffsetFetchRequest};
 
 use super::machine::{Machine, batch_now, first_error, produce_all, transactional};
-use super::producer::{ID, Identity, end, find_coordinator, init, read_committed};
+use super::producer::{ID, Identity, end, find_coordinator, init, list_committed, read_committed};
 use super::regressions::delete_records;
+use super::view::{lookup, offset_in};
 use crate::backups::block_on;
+use crate::groups::member;
 use crate::support::{Client, create_topic, delete_topic, eventually, list_offset, produce};
 
 /// Each partition then has a sync of its own, which a test can hold.
@@ -113,6 +117,39 @@ fn earlier_releases_and_backups_are_refused_until_a_lost_batch_is_resolved() {
     let mut client = machine.start();
     init(&mut client, ID, 5);
     assert_eq!(read_committed(&mut client, "a", 0), ["first"]);
+}
+
+#[test]
+fn the_view_reports_no_earlier_state_while_a_power_cut_has_removed_a_marker() {
+    let (mut machine, mut client, producer) = begin(&[NO_JOURNAL[0], ("transaction.visibility", "committed")]);
+    // The marker is not synced for a moment. A test that is too slow loses no marker, and is repeated.
+    let mut producer = Some(producer);
+    eventually("a lost marker", || {
+        let producer = producer.take().unwrap_or_else(|| init(&mut client, ID, 5));
+        commit(&mut client, producer, &["a"]);
+        let held = machine.disk.hold_syncs_of("/data/a-0");
+        let end = list_committed(&mut client, "a", 0, -1).0;
+        assert_eq!(member::commit(&mut client, "g", "a", 0, end), 0);
+        machine.cut_power();
+        drop(held);
+        machine.lose_unsynced();
+
+        machine.disk.fail_reads_of("/data/__transaction_state-0", true);
+        client = machine.start();
+        let topics = Some(vec![OffsetFetchRequestTopic { name: "a".to_owned(), partition_indexes: vec![0] }]);
+        let request = OffsetFetchRequest { group_id: "g".to_owned(), topics, ..OffsetFetchRequest::default() };
+        eventually("the group", || client.call(&request, 7).error_code == 0);
+        assert_eq!(client.call(&request, 7).topics[0].partitions[0].committed_offset, end);
+        let request = ListOffsetsRequest { isolation_level: 1, ..lookup("a", -1, 20) };
+        let listed = offset_in(client.call(&request, 11));
+        assert!(listed == Ok(end) || listed == Err(ErrorCode::OffsetNotAvailable), "{listed:?} instead of {end}");
+        machine.stop();
+
+        machine.disk.fail_reads_of("/data/__transaction_state-0", false);
+        client = machine.start();
+        assert_eq!(list_committed(&mut client, "a", 0, -1), (end, 0));
+        listed.is_err()
+    });
 }
 
 /// Deletes the offset of the last batch in topic `b` while the coordinator is offline. Returns the losses after its recovery.

@@ -3,9 +3,12 @@
 use std::path::Path;
 use std::time::Instant;
 
+use bytes::Bytes;
 use pillion_broker::internal::{aborted_reads, log_ranges, losses, positions};
 use pillion_wire::frame::encode_request;
-use pillion_wire::messages::{ApiVersionsRequest, FetchRequest};
+use pillion_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest, ListOffsetsResponse};
+use pillion_wire::records::{BatchBuilder, BatchProducer, Compression, Record};
 use pillion_wire::{Chunk, ErrorCode};
 use uuid::Uuid;
 
@@ -91,18 +94,91 @@ fn a_fetch_waits_through_a_long_aborted_transaction_for_the_next_record() {
     assert_eq!(Vec::from_iter(records_of(&data.bytes(), 0).iter().map(|record| record.offset)), [23]);
 }
 
+/// A `read_uncommitted` lookup in partition 0.
+pub(super) fn lookup(topic: &str, timestamp: i64, timeout_ms: i32) -> ListOffsetsRequest {
+    let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
+    let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
+    ListOffsetsRequest { replica_id: -1, topics, timeout_ms, ..ListOffsetsRequest::default() }
+}
+
+pub(super) fn offset_in(mut response: ListOffsetsResponse) -> Result<i64, ErrorCode> {
+    let partition = response.topics.remove(0).partitions.remove(0);
+    if partition.error_code == 0 { Ok(partition.offset) } else { Err(ErrorCode::from_code(partition.error_code)) }
+}
+
 #[test]
-fn an_open_transaction_holds_back_later_records_but_the_uncommitted_end_counts_them() {
+fn the_uncommitted_end_is_unavailable_while_an_earlier_transaction_is_open() {
     let broker = TestBroker::fresh(&VIEW);
     let mut client = with_topic(&broker, &LASTING);
     transact(&mut client, &["first"], true);
     let open = begin(&mut client, &["open"]);
-    assert_eq!(list_offset(&mut client, "v", 0, -1).offset, 1);
     produce(&mut client, "v", 0, batch(&["plain"]));
     assert_eq!(offsets(&mut client), [0]);
-    assert_eq!((producer::stable(&mut client, "v", 0), list_offset(&mut client, "v", 0, -1).offset), (1, 4));
+    assert_eq!(producer::stable(&mut client, "v", 0), 1);
+    for timestamp in [-1, -3, i64::MAX] {
+        assert_eq!(offset_in(client.call(&lookup("v", timestamp, 20), 11)), Err(ErrorCode::OffsetNotAvailable));
+    }
+    for timestamp in [-2, 0] {
+        assert_eq!(offset_in(client.call(&lookup("v", timestamp, 20), 11)), Ok(0));
+    }
+
+    assert_eq!(offset_in(client.call(&lookup("v", -1, 0), 1)), Ok(4), "a client without isolation levels");
+    let mut tool = broker.client();
+    let own = ApiVersionsRequest {
+        client_software_name: "pillion-client".to_owned(),
+        client_software_version: "0.4.0".to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    tool.call(&own, 3);
+    assert_eq!(offset_in(tool.call(&lookup("v", -1, 20), 11)), Ok(4));
+
     producer::end(&mut client, open, false, 5);
     eventually("the later record", || offsets(&mut client) == [0, 3]);
+}
+
+#[test]
+fn the_uncommitted_end_awaits_the_outcome_and_omits_later_records() {
+    for (commit, end) in [(true, 3), (false, 1)] {
+        let broker = TestBroker::fresh(&VIEW);
+        let mut client = with_topic(&broker, &LASTING);
+        transact(&mut client, &["first"], true);
+        let open = begin(&mut client, &["open"]);
+        // The commit on the same connection proves that the lookup has arrived.
+        let mut waiting = broker.client();
+        waiting.send(&lookup("v", -1, 0), 11);
+        waiting.send(&member::commit_request("g", "v", Uuid::nil(), 0, 1), 8);
+        eventually("the arrival", || member::fetch(&mut client, "g", ("v", Uuid::nil()), 0, 8).committed_offset == 1);
+        produce(&mut client, "v", 0, batch(&["later"]));
+        producer::end(&mut client, open, commit, 5);
+        assert_eq!(offset_in(waiting.receive::<ListOffsetsRequest>(11)), Ok(end));
+    }
+}
+
+#[test]
+fn only_a_changelog_of_kafka_streams_is_read_as_on_kafka() {
+    let broker = TestBroker::fresh(&VIEW);
+    let mut client = producer::coordinator(&broker);
+    let of_streams = [("cleanup.policy", "compact,delete"), ("message.timestamp.type", "CreateTime"), LASTING[0]];
+    for (topic, configs, is_exempt) in [
+        ("app-store-changelog", &of_streams[..], true),
+        ("prices-changelog", &LASTING, false),
+        ("v", &of_streams, false),
+    ] {
+        create_topic(&mut client, topic, 1, configs);
+        let open = producer::init(&mut client, ID, 5);
+        assert_eq!(producer::write(&mut client, topic, 0, keyed_batch(open), 12).0, 0);
+        let expected = if is_exempt { Ok(1) } else { Err(ErrorCode::OffsetNotAvailable) };
+        assert_eq!(offset_in(client.call(&lookup(topic, -1, 20), 11)), expected, "{topic}");
+        producer::end(&mut client, open, false, 5);
+        producer::init(&mut client, ID, 5);
+        assert_eq!(fetch(&mut client, topic, 0, 0).bytes().is_empty(), !is_exempt, "{topic}");
+    }
+}
+
+fn keyed_batch((id, epoch): Identity) -> Bytes {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.push(&Record { key: Some("key".into()), timestamp: now_ms(), ..Record::default() });
+    builder.build(Some(BatchProducer { id, epoch, base_sequence: 0, transactional: true })).expect("the batch is valid")
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl Search {
             let held = held
                 .and_then(|topic| topic.partition(wanted.partition).cloned().ok_or(ErrorCode::UnknownTopicOrPartition));
             let held = held.and_then(|partition| leads.map(|()| partition));
-            let has_view = view.is_some() && held.as_ref().is_ok_and(|partition| !partition.is_internal());
+            let has_view = view.is_some() && held.as_ref().is_ok_and(|partition| !partition.is_exempt_from_view());
             Place { wanted, held, has_view, marks: UNKNOWN_MARKS, found: Found::Nothing, is_told: false }
         };
         let places: Vec<_> = wanted.into_iter().map(place).collect();
@@ -318,7 +318,7 @@ impl Search {
         if held.is_offline() {
             return refused(ErrorCode::KafkaStorageError);
         }
-        if let Some(view) = self.view.filter(|_| !held.is_internal()) {
+        if let Some(view) = self.view.filter(|_| !held.is_exempt_from_view()) {
             return match view.look_at(held, wanted, from) {
                 Ok(found) => found,
                 Err(LogError::NotCached) => (UNKNOWN_MARKS, Found::Cold),
