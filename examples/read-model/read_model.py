@@ -37,7 +37,7 @@ def apply(database: sqlite3.Connection, record: Any) -> None:
         return  # A tombstone follows a delete, which has removed the row already.
     change = payload(record.value())
     if change["op"] == "t":
-        # Every partition gets the truncate, and the others may be past it already.
+        # The connector publishes this only in partitions whose rows it removes. Otherwise, it publishes deletes.
         database.execute("DELETE FROM rows WHERE partition = ?", [record.partition()])
         return
     key = json.dumps(payload(record.key()))

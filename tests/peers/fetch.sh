@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Fetches and builds one peer unless it is cached, and prints its directory.
 #
-#   tests/peers/fetch.sh kafka|streams|connect|debezium|opentelemetry|registry|jaeger|collector
+#   tests/peers/fetch.sh kafka|streams|connect|jdbc-sink|debezium|opentelemetry|registry|jaeger|collector
 #   tests/peers/fetch.sh --cache          prints the cache directory: PEERS_CACHE, or ~/.cache/pillion/peers
 #
 # The folder of the same name pins the versions. A cache entry is named after that folder's checksum, so a changed
 # version is fetched again. Nothing is written to the source tree.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-name=${1:?usage: fetch.sh kafka|streams|connect|debezium|opentelemetry|registry|jaeger|collector}
+name=${1:?usage: fetch.sh kafka|streams|connect|jdbc-sink|debezium|opentelemetry|registry|jaeger|collector}
 
 cache=${PEERS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pillion/peers}
 mkdir -p "$cache"
@@ -16,10 +16,10 @@ cache=$(cd "$cache" && pwd)
 
 case $name in
   --cache) echo "$cache"; exit ;;
-  kafka | streams | connect | opentelemetry | registry) needs=(mvn) ;;
+  kafka | streams | connect | jdbc-sink | opentelemetry | registry) needs=(mvn) ;;
   debezium) needs=(mvn javac) ;;
   jaeger | collector) needs=(go) ;;
-  *) echo "unknown peer '$name'. Choose kafka, streams, connect, debezium, opentelemetry, registry, jaeger or collector." >&2; exit 2 ;;
+  *) echo "unknown peer '$name'. Choose kafka, streams, connect, jdbc-sink, debezium, opentelemetry, registry, jaeger or collector." >&2; exit 2 ;;
 esac
 
 entry=$cache/$name-$(cat "$here/$name"/* | cksum | cut -d' ' -f1)

@@ -20,7 +20,7 @@ const BOUNDED_TEXT_TYPES: [u32; 2] = [1042, 1043];
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) schema: Schema,
-    /// Its schema in the record key, if that has other enum labels or another default.
+    /// Its schema in the record key, if that has other enum labels, another default or no source type.
     pub(super) key_schema: Option<Box<Schema>>,
     /// Whether the column lists select it. A key column is in the key either way.
     pub(super) is_published: bool,
@@ -85,6 +85,25 @@ impl Column {
             length,
             zero,
             unavailable,
+        }
+    }
+
+    /// Adds the column's PostgreSQL type to its schema in values. Keys keep their bytes, as in Debezium.
+    pub(super) fn propagate_type(
+        &mut self,
+        table: &TableName,
+        column: &pgoutput::Column,
+        types: &TypeCatalog,
+        options: &CaptureOptions,
+    ) {
+        // A masked value, or one that is published as text, may not fit the type.
+        let name = qualified(table, &self.name);
+        if self.mask.is_some() || options.text_columns.iter().any(|pattern| pattern.matches(&name)) {
+            return;
+        }
+        if let Some(described) = options.source_types.describe(table, column, types, &self.schema) {
+            let plain = std::mem::replace(&mut self.schema, described);
+            self.key_schema.get_or_insert_with(|| Box::new(plain));
         }
     }
 

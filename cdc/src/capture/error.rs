@@ -6,6 +6,7 @@ use super::avro::{MismatchError, NameError};
 use super::mapping::ValueError;
 use super::transforms::MaskError;
 use crate::postgres::TableName;
+use crate::router::SIZE_LIMITS;
 
 /// A table that does not fit the options. Columns are named `schema.table.column`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -62,11 +63,11 @@ pub(crate) enum ChangeError {
     #[error(transparent)]
     Avro(#[from] MismatchError),
     #[error(
-        "a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes"
+        "a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes. {SIZE_LIMITS}"
     )]
     TooLarge { column: String, bytes: usize },
     #[error(
-        "with column {column:?}, the encoded record is larger than {limit} bytes; raise max.row.bytes and the topic's max.message.bytes, or truncate or exclude the column"
+        "with column {column:?}, the encoded record is larger than {limit} bytes; raise max.row.bytes and the topic's max.message.bytes, or truncate or exclude the column. {SIZE_LIMITS}"
     )]
     RecordTooLarge { column: String, limit: usize },
     #[error("column {0:?} is not valid text in the database's encoding; correct the row, or exclude the column")]

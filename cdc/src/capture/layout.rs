@@ -106,6 +106,9 @@ impl Layout {
             let schema = first.as_ref().unwrap_or(&column.schema);
             column.key_schema = options.key_schema(&topic, &column.name, schema).or(first).map(Box::new);
         }
+        for (column, described) in columns.iter_mut().zip(&relation.relation.columns) {
+            column.propagate_type(name, described, &details.types, options);
+        }
         apply_plan(options, &plan, name, &mut columns)?;
         Ok(Layout {
             templates: Templates::new(options, database, name, &plan, &columns, &key)?,

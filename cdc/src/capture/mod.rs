@@ -24,6 +24,7 @@ mod records;
 mod rewind;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
+mod source_types;
 pub(crate) mod stored;
 mod template;
 mod transaction;

@@ -20,6 +20,7 @@ use super::names::{Adjustment, sanitized_topic};
 use super::notices::NoticeTopic;
 use super::patterns::{Filter, Pattern, invalid};
 use super::snapshot::SnapshotOptions;
+use super::source_types::SourceTypes;
 use super::transforms::{Chain, Plan};
 use crate::postgres::TableName;
 use crate::router::{OptionError, set_option};
@@ -57,6 +58,9 @@ pub struct CaptureOptions {
     pub(super) transforms: Chain,
     /// The letters of `skipped.operations`.
     skipped: String,
+    /// `truncate.event.mode=every-partition`.
+    pub(crate) truncates_every_partition: bool,
+    pub(super) source_types: SourceTypes,
     pub(super) has_tombstones: bool,
     pub(super) has_extended_headers: bool,
     pub(super) skips_unchanged: bool,
@@ -175,6 +179,8 @@ impl Default for CaptureOptions {
             flatten: FlattenOptions::default(),
             transforms: Chain::default(),
             skipped: String::new(),
+            truncates_every_partition: false,
+            source_types: SourceTypes::default(),
             has_tombstones: false,
             has_extended_headers: false,
             skips_unchanged: false,
@@ -217,7 +223,9 @@ impl CaptureOptions {
         if name == "skipped.operations" {
             self.snapshot.keeps_removed_rows = value.contains('t');
         }
-        self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)))
+        let result = self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)));
+        self.snapshot.owes_truncates = self.publishes_truncates() && !self.truncates_every_partition;
+        result
     }
 
     fn set_preset(&mut self, is_readable: bool) -> Result<(), OptionError> {
@@ -333,6 +341,17 @@ impl CaptureOptions {
     /// Whether truncates become records. A flattened record cannot express one.
     pub(crate) fn publishes_truncates(&self) -> bool {
         !self.skips("t") && (!self.flatten.is_enabled || self.transforms.may_skip_flatten())
+    }
+
+    /// The number of partitions, from the first, that get a truncate's record. With none, the rows get deletes instead.
+    ///
+    /// A sink takes each such record for a truncate of the whole table, and reads partitions in any order. The record is
+    /// therefore safe only in the partition that has all of the table's records.
+    pub(crate) fn truncated_partitions(&self, has_key: bool, partitions: usize, is_compacted: bool) -> usize {
+        if self.truncates_every_partition {
+            return partitions;
+        }
+        usize::from(!is_compacted && (partitions == 1 || !has_key))
     }
 
     pub(crate) fn has_transaction_metadata(&self) -> bool {

@@ -204,11 +204,13 @@ impl<'a> EventWriter<'a> {
             Some(stale) => Some(stale.bytes.clone()),
             None => key.map(|(template, row)| write_key(self.layout, template, row)).transpose()?,
         };
+        // A truncate cannot become deletes in a table without a key, so all of its records share the truncate's partition.
+        let only_partition = (!self.layout.has_key() && options.snapshot.owes_truncates).then_some(0);
         let mut push = |key, value, partition: Option<i32>| {
             let number = self.change.number.wrapping_add((out.len() - start) as u32);
             out.push(OutboxEvent {
                 topic: Arc::clone(self.layout.topic()),
-                partition: partition.or(self.stale.map(|stale| stale.partition)),
+                partition: partition.or(self.stale.map(|stale| stale.partition)).or(only_partition),
                 key,
                 value,
                 headers: self.headers(number)?,

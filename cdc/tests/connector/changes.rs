@@ -109,9 +109,9 @@ fn header(event: &OutboxEvent, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn every_operation_is_published_and_a_truncate_reaches_every_partition() -> Result<()> {
+async fn every_operation_is_published_and_a_truncate_reaches_every_partition_on_request() -> Result<()> {
     let setup = Setup::new(ITEMS, Rules { partitions: Some(2), ..Rules::default() }).await?;
-    let running = setup.start(&[("skipped.operations", "none")]).await;
+    let running = setup.start(&[("skipped.operations", "none"), ("truncate.event.mode", "every-partition")]).await;
     let status = running.status.clone();
     setup
         .run(&[
@@ -375,11 +375,12 @@ async fn a_compacted_topic_leaves_its_table_out_and_the_progress_of_an_outbox_is
     let setup = Setup::new(&tables, Rules { is_compacted: true, ..Rules::default() }).await?;
     setup.finish(setup.start(&[]).await, 1).await?;
     let logs = ("table.include.list", "public.logs");
-    for (setting, table, fix) in [
-        (("skipped.operations", "none"), "public.items", "add t to skipped.operations"),
-        (logs, "public.logs", "message.key.columns"),
+    let truncates = [("skipped.operations", "none"), ("truncate.event.mode", "every-partition")];
+    for (settings, table, fix) in [
+        (&truncates[..], "public.items", "remove truncate.event.mode"),
+        (&[logs], "public.logs", "message.key.columns"),
     ] {
-        let running = setup.start(&[setting]).await;
+        let running = setup.start(settings).await;
         running.until_left_out(table, fix).await;
         running.stop().await?;
     }

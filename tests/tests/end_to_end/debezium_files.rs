@@ -387,7 +387,7 @@ async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
         ("", "topic.prefix="),
         ("", "snapshot.mode=always"),
         ("", "column.exclude.list='public.events.email'"),
-        ("", "column.propagate.source.type=.*"),
+        ("", "column.propagate.source.type=("),
         ("", "topic.naming.strategy=com.example.Names"),
         ("", "key.converter=org.apache.kafka.connect.storage.StringConverter"),
         ("", "value.converter=io.apicurio.registry.utils.converter.AvroConverter"),

@@ -104,6 +104,37 @@ async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_requested_truncate_becomes_deletes_wherever_a_sink_could_misread_its_record() -> Result<()> {
+    let compacted = ["topic.creation.default.partitions=1", "topic.creation.default.cleanup.policy=compact"];
+    for settings in [&["resync.mode=report"][..], &["resync.max.bytes=0"], &compacted] {
+        let setup = Setup::new(ITEMS, &[&["skipped.operations=none"], settings].concat()).await?;
+        let mut running = setup.start().await?;
+        setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
+        until_logged(&running, FRESH).await?;
+        assert_eq!((setup.count("t").await?, setup.count("d").await?), (0, 5), "{settings:?}");
+        setup.command("cdc audit").succeed().await?;
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_key_has_its_rows_and_its_truncate_in_one_partition() -> Result<()> {
+    let table = "CREATE TABLE items (id int); ALTER TABLE items REPLICA IDENTITY FULL";
+    let setup = Setup::new(table, &["skipped.operations=none"]).await?;
+    let mut running = setup.spawn()?;
+    let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
+    wait_for("the stream", || async { Ok(setup.client.query(streaming, &[]).await?.pop()) }).await?;
+    for _ in 0..3 {
+        setup.run("TRUNCATE items; INSERT INTO items SELECT generate_series(1, 10)").await?;
+    }
+    wait_for("the rows", || async { Ok((setup.count("c").await? == 30).then_some(())) }).await?;
+    assert_eq!(setup.count("t").await?, 3);
+    assert!(setup.records().await?.iter().all(|(partition, ..)| partition == "0"));
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_topic_completes_its_resynchronization() -> Result<()> {
     let mut setup = Setup::new(ITEMS, &[]).await?;
     setup.settings[1] = "table.include.list=public.(items|empty)".to_owned();

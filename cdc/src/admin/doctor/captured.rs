@@ -106,7 +106,8 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
     for table in &tables.catalog.tables {
         let keyless = match captured::key(config, &tables, table).is_empty() {
             true => Some("its table has no key. Name one in message.key.columns"),
-            false => options.publishes_truncates().then_some("truncate events have none. Add t to skipped.operations"),
+            false => (options.publishes_truncates() && options.truncates_every_partition)
+                .then_some("truncate events have none. Remove truncate.event.mode"),
         };
         let is_refused = is_first_start && is_named(&config.tables, table.name());
         let verdict = if is_refused { Verdict::Failed } else { Verdict::Warning };

@@ -82,10 +82,16 @@ impl Snapshotter {
     /// Whether a table is resynchronized for this cause without a request.
     pub(super) fn resyncs(&self, cause: Cause) -> bool {
         match self.options.resync {
+            _ if self.is_owed(cause) => true,
             // A new owner of the publication looks like options that were changed and restored.
             ResyncMode::Auto => self.state.resyncs && self.options.reads_tables() && cause != Cause::Publication,
             mode => mode == ResyncMode::Always,
         }
+    }
+
+    /// Whether the deletes stand in for a truncate's record.
+    fn is_owed(&self, cause: Cause) -> bool {
+        cause == Cause::Truncated && self.options.owes_truncates
     }
 
     pub(super) fn resync(&mut self, oid: u32, cause: Cause) {
@@ -101,7 +107,9 @@ impl Snapshotter {
             self.add_work(oid, cause.work());
         }
         let cause = match running {
-            Some(kept) if kept.is_urgent() && cause != Cause::Request => kept,
+            Some(kept) if (kept.is_urgent() || self.is_owed(kept) && !cause.is_urgent()) && cause != Cause::Request => {
+                kept
+            }
             _ if is_first && !matches!(cause, Cause::Gap | Cause::Request) => Cause::Unfinished,
             _ => cause,
         };
@@ -151,13 +159,15 @@ impl Snapshotter {
     /// The size above which a table is only reported.
     pub(super) fn table_bytes_max(&self, oid: u32) -> Option<u64> {
         let Stale(cause, stage) = *self.state.stale().get(&oid)?;
-        let is_limited = stage == Stage::Rows && !cause.is_urgent();
+        let is_limited = stage == Stage::Rows && !cause.is_urgent() && !self.is_owed(cause);
         (is_limited && self.options.resync == ResyncMode::Auto).then_some(self.options.resync_bytes_max)
     }
 
-    /// The reason for which the options allow no deletes.
-    pub(crate) fn deletes_hold(&self, is_requested: bool) -> Option<Hold> {
-        let is_reported = self.options.resync == ResyncMode::Report && !is_requested;
+    /// The reason for which the options allow no deletes in the table `oid`.
+    pub(crate) fn deletes_hold(&self, oid: u32) -> Option<Hold> {
+        let is_wanted = |stale: &Stale| stale.0 == Cause::Request || self.is_owed(stale.0);
+        let is_reported =
+            self.options.resync == ResyncMode::Report && !self.state.stale().get(&oid).is_some_and(is_wanted);
         self.options.keeps_removed_rows.then_some(Hold::Skipped).or(is_reported.then_some(Hold::Mode))
     }
 

@@ -62,9 +62,20 @@ fn before_has_what_the_replica_identity_has() {
     assert_eq!((records.len(), &value(&records[0])["before"]), (1, &json!({"id": 1, "name": "Anne", "note": "x"})));
 }
 
-/// Debezium sends it to one partition.
 #[test]
-fn a_truncate_goes_to_every_partition_unless_it_is_skipped() {
+fn a_truncate_has_a_record_only_where_all_rows_share_its_partition() {
+    let mut options = CaptureOptions::default();
+    let cases = [(true, 1, false), (true, 3, false), (false, 3, false), (true, 1, true)];
+    let counts = |options: &CaptureOptions| {
+        cases.map(|(has_key, count, is_compacted)| options.truncated_partitions(has_key, count, is_compacted))
+    };
+    assert_eq!(counts(&options), [1, 0, 1, 0]);
+    options.set("truncate.event.mode", "every-partition").unwrap().unwrap();
+    assert_eq!(counts(&options), [1, 3, 3, 1]);
+}
+
+#[test]
+fn a_truncate_goes_to_the_given_partitions_unless_it_is_skipped() {
     let truncate = |settings| Fixture::new(settings, &table(CUSTOMERS)).records(Rows::Truncate { partitions: 2 });
     let records = truncate("skipped.operations=none");
     assert_eq!(outline(&records), ["none t", "none t"]);

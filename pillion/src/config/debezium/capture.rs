@@ -26,7 +26,6 @@ const PARTIAL_SNAPSHOT: &str = "pillion snapshots every row of every captured ta
 
 /// Keys that are refused, the endings of the values with which they are ignored instead, and the reason.
 const REFUSED: &[(&str, &[&str], &str)] = &[
-    ("*.propagate.source.type", &[], "pillion adds no source types to schemas; remove this key if no sink needs them"),
     ("message.prefix.include.list", &[], "pillion writes no .message topic; remove this key"),
     ("post.processors", &[], "Java plugins cannot be run; unavailable.value.mode=reselect reads TOAST values again"),
     ("sanitize.field.names", &["false"], "use field.name.adjustment.mode=avro instead of this key"),

@@ -163,6 +163,8 @@ impl Run {
         let command = self
             .command(&format!("cdc --auto-init --bootstrap {}", self.topics.bootstrap()))
             .set(["ui.listen=none", "schemas.enable=false", "skipped.operations=none", "snapshot.mode=no_data"])
+            // The journal has one entry for a truncate, and none for the deletes that would otherwise replace it.
+            .set(["truncate.event.mode=every-partition"])
             .set([format!("incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap())]);
         self.connector = Some(command.set(self.splits_transactions.then_some("transaction.timeout.ms=1000")).spawn()?);
         self.wait_until_streaming().await

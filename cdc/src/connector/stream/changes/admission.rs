@@ -188,5 +188,6 @@ fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<&'
     if config.capture.key_columns(&table.name, &columns, default_key(&table.details)).is_empty() {
         return Some("The table has no key: add a primary key, set message.key.columns");
     }
-    config.capture.publishes_truncates().then_some("Truncate events have none: add t to skipped.operations")
+    let has_truncate_records = config.capture.publishes_truncates() && config.capture.truncates_every_partition;
+    has_truncate_records.then_some("Truncate events have none: remove truncate.event.mode")
 }

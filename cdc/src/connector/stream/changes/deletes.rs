@@ -154,7 +154,7 @@ impl<'a> Deletes<'a> {
             unpublished: snapshotter.is_swept(oid).then(|| Arc::clone(&snapshotter.tables()[&oid])),
             notes: state.notes(oid),
             is_requested,
-            hold: snapshotter.deletes_hold(is_requested),
+            hold: snapshotter.deletes_hold(oid),
         }));
         Ok(())
     }

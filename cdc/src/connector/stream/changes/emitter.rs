@@ -11,7 +11,7 @@ use super::now_micros;
 use super::relations::Target;
 use super::reselect::Reselector;
 use super::schemas::Schemas;
-use crate::capture::{Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, describe};
+use crate::capture::{Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, default_key, describe};
 use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, OnError};
 use crate::connector::error::{ConnectorError, Ended};
@@ -124,20 +124,15 @@ impl<'a> Emitter<'a> {
         self.send(output).await.map(|()| true)
     }
 
-    /// Publishes a change of a captured table.
+    /// Publishes a change of a captured table. `partitions` is the result of [`Emitter::partitions`].
     pub(super) async fn change<P: Publisher>(
         &mut self,
         target: &mut Target,
-        change: &mut pgoutput::Change,
+        (change, partitions): (&mut pgoutput::Change, i32),
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
-        let mut partitions = 1;
-        if matches!(change, pgoutput::Change::Truncate) {
-            if self.skips_truncate(target) {
-                return Ok(());
-            }
-            let topic = self.config.capture.topic(&target.name).into();
-            partitions = i32::try_from(Box::pin(output.writer.partition_count(&topic)).await?).unwrap_or(i32::MAX);
+        if partitions == 0 {
+            return Ok(());
         }
         let mut layout = self.take_layout(target, output.writer).await?;
         if let Some(wanted) = layout.reselect(&output.change(Rows::of(change, partitions))) {
@@ -184,7 +179,7 @@ impl<'a> Emitter<'a> {
         change: &pgoutput::Change,
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
-        if matches!(change, pgoutput::Change::Truncate) && self.skips_truncate(target) {
+        if self.partitions(target, change, output.writer).await? == 0 {
             return Ok(());
         }
         let (mut layout, change) = (self.take_layout(target, output.writer).await?, output.change(Rows::of(change, 1)));
@@ -217,9 +212,28 @@ impl<'a> Emitter<'a> {
         Ok(())
     }
 
-    /// Whether a truncate of the relation has no record, because of the options or because it empties only one partition.
-    pub(super) fn skips_truncate(&self, target: &Target) -> bool {
-        target.is_partition || !self.config.capture.publishes_truncates()
+    /// The number of partitions that get the change's records. Only a truncate can have another number than 1. It has no
+    /// record if the options skip it, if it empties only one partition of its table, or if a sink could misread the record.
+    pub(super) async fn partitions<P: Publisher>(
+        &self,
+        target: &Target,
+        change: &pgoutput::Change,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<i32, Ended> {
+        let options = &self.config.capture;
+        if !matches!(change, pgoutput::Change::Truncate) {
+            return Ok(1);
+        }
+        if target.is_partition || !options.publishes_truncates() {
+            return Ok(0);
+        }
+
+        let topic = options.topic(&target.name).into();
+        let columns = Vec::from_iter(target.described.relation.columns.iter().map(|column| column.name.as_str()));
+        let has_key = !options.key_columns(&target.name, &columns, default_key(&target.details)).is_empty();
+        let partitions = Box::pin(writer.partition_count(&topic)).await?;
+        let is_compacted = Box::pin(writer.requires_keys(&topic)).await?;
+        Ok(i32::try_from(options.truncated_partitions(has_key, partitions, is_compacted)).unwrap_or(i32::MAX))
     }
 
     /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.

@@ -288,20 +288,20 @@ impl<'a> ChangeHandler<'a> {
             _ if is_published => {}
             Some(Resolved::Captured(target)) => {
                 let (oid, columns) = (target.details.oid, &target.described.relation.columns);
-                let is_skipped_truncate = change == Change::Truncate && self.emitter.skips_truncate(target);
+                let partitions = self.emitter.partitions(target, &change, output.writer).await?;
                 let is_reflected =
                     self.horizon.is_some_and(|horizon| transaction_id.wrapping_sub(horizon).cast_signed() < 0);
                 let is_sent = self.snapshots.update(|snapshotter| {
                     let cause = vanished::find(self.config, snapshotter, target, described, (is_reflected, &change));
                     cause
                         .into_iter()
-                        .chain(is_skipped_truncate.then_some(Cause::Truncated))
+                        .chain((partitions == 0).then_some(Cause::Truncated))
                         .for_each(|cause| snapshotter.mark_stale(oid, cause));
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
                 });
                 if is_sent {
                     self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
-                    outcome = self.emitter.change(target, &mut change, &mut output).await;
+                    outcome = self.emitter.change(target, (&mut change, partitions), &mut output).await;
                     if self.emitter.take_skipped() {
                         self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
                     }
