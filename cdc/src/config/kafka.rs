@@ -48,6 +48,8 @@ pub struct KafkaOptions {
     pub(crate) keeps_original_partitions: bool,
     /// See [`declare_topic`].
     pub(crate) declared_topics: std::collections::BTreeMap<String, Option<i32>>,
+    /// `max.routed.partitions`.
+    pub(crate) routed_partitions_max: Option<usize>,
     /// `on.gap=recover`.
     pub(crate) recovers: bool,
     /// `undone.events=skip`.
@@ -97,6 +99,8 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "the codec with which the connector compresses its batches"),
     Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "current", field!(keeps_original_partitions),
         "with on.partitions.changed=allow, the partitions for a captured table's keys: all current ones, or those that the topic had at first"),
+    Row::new("max.routed.partitions", routed_partitions(), "-1", field!(routed_partitions_max),
+        "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; such a row becomes a dead letter with on.error=dead-letter, and otherwise fails the connector"),
     Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
         "the age at which the process deletes published outbox rows"),
     Row::new("outbox.retention.basis", choice(&[("timestamp", false), ("publication", true)]), "timestamp", field!(retains_from_publication),
@@ -135,6 +139,10 @@ fn retention() -> Parser<Option<Duration>> {
 }
 
 /// Java clients disable the timeout with -1, and librdkafka with 0.
+fn routed_partitions() -> Parser<Option<usize>> {
+    pillion_settings::number(0..=i32::MAX.into()).expecting("a number of partitions, or -1 for no limit").or_none("-1")
+}
+
 fn idle_time() -> Parser<Option<Duration>> {
     Parser::new(Long, "milliseconds, or -1 for never", |text| if text == "-1" { Some(0) } else { text.parse().ok() })
         .map(|millis: u64| (millis > 0).then(|| Duration::from_millis(millis)))
@@ -158,6 +166,7 @@ impl Default for KafkaOptions {
             retains_from_publication: false,
             keeps_original_partitions: false,
             declared_topics: Default::default(),
+            routed_partitions_max: None,
             recovers: false,
             skips_undone: false,
             undone_since_ms: None,

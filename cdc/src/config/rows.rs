@@ -77,8 +77,13 @@ pub fn connector_settings() -> impl Iterator<Item = &'static Description> {
 
 /// The error for a value that a row cannot parse.
 pub(super) fn unparsable(row: &Description, value: &str) -> ConfigError {
-    let syntax = value.trim().parse::<u64>().err().filter(|_| matches!(row.kind, Int | Long));
-    let reason = syntax.map_or_else(|| format!("expected {}", row.reported()), |error| error.to_string());
+    let needs_number = matches!(row.kind, Int | Long) && value.trim().parse::<i128>().is_err();
+    let reason = match row.reported() {
+        expected if needs_number && !expected.contains("whole number") => {
+            format!("expected a whole number ({expected})")
+        }
+        expected => format!("expected {expected}"),
+    };
     let is_quoted_trimmed = matches!(row.name, "source.mode" | "snapshot" | "poll.interval.ms" | "slot.start.lsn");
     ConfigError::Value {
         name: row.name,

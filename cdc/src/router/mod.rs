@@ -37,6 +37,7 @@ pub(crate) use converter::{Converter, RecordFormat};
 pub(crate) use dead_letter::ChangePoison;
 pub use dead_letter::{DEAD_LETTER_VALUE_BYTES_MAX, Poison, PoisonContent};
 pub use error::RouteError;
+pub(crate) use error::SIZE_LIMITS;
 pub use event::{Header, OutboxEvent};
 pub use layout::{LayoutError, TableLayout};
 pub use options::{InvalidOperation, JsonNull, OptionError, RouterOptions};

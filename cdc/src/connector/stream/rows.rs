@@ -168,7 +168,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             status.progress().row_sent(&position.table, id, self.reader.transaction_id(), time_ms);
         }
         match routed {
-            Ok(event) if may_be_refused(&event) => {
+            Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
                 Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
@@ -241,7 +241,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         let routed = self.via.router.route_emitted_reporting(content, time_ms, report);
         self.note_context(routed.as_ref().ok(), context_error, &position, time_ms);
         match routed {
-            Ok(event) if may_be_refused(&event) => {
+            Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
                 Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,

@@ -197,7 +197,12 @@ impl<'a, P: Publisher> Writer<'a, P> {
         }
     }
 
-    /// The reason for which the settings of its topic would refuse `event`, if there is one.
+    /// Whether this session has found or created the topic.
+    pub(super) fn knows_topic(&self, topic: &str) -> bool {
+        self.known_topics.contains(topic)
+    }
+
+    /// The reason for which the topic of `event` cannot be created, or its settings would refuse the event.
     pub(super) async fn foreseen_refusal(
         &mut self,
         event: &OutboxEvent,
@@ -205,7 +210,13 @@ impl<'a, P: Publisher> Writer<'a, P> {
         commit_time_micros: i64,
     ) -> Result<Option<String>, Ended> {
         self.via.config.status.received(commit_time_micros.div_euclid(1000));
-        self.ensure_topic(&event.topic).await.map_err(|error| not_sent(position.clone(), error))?;
+        match self.ensure_topic(&event.topic).await {
+            Err(error @ PublishError::RecordRefused(_)) => return Ok(Some(causes::text(&error))),
+            ensured => ensured.map_err(|error| not_sent(position.clone(), error))?,
+        }
+        if !super::rows::may_be_refused(event) {
+            return Ok(None);
+        }
         Ok(self.liveness.warn_if_slow(self.publisher.foreseen_refusal(event)).await)
     }
 

@@ -3,10 +3,12 @@
 use pillion_client::{
     AbortCause, AdminError, ClientError, ErrorCode, ProduceError, TransactionError, TransactionErrorClass,
 };
+use pillion_trace_context::causes;
 
 use super::partition_counts::PartitionsChanged;
 use crate::progress::ReadingError;
 use crate::publish::PublishError;
+use crate::router::SIZE_LIMITS;
 
 pub(super) fn of_client(error: ClientError) -> PublishError {
     if error.needs_other_settings() {
@@ -28,10 +30,12 @@ pub(super) fn is_refused_setting(error: &AdminError) -> bool {
 
 pub(super) fn of_produce(error: ProduceError) -> PublishError {
     match error {
-        ProduceError::RecordTooLarge { .. }
-        | ProduceError::RecordRefused { .. }
-        | ProduceError::UnknownPartition { .. }
-        | ProduceError::Records(_) => PublishError::RecordRefused(error.into()),
+        _ if matches!(error.error_code(), Some(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+            && !matches!(error, ProduceError::TransactionAborted { .. }) =>
+        {
+            PublishError::RecordRefused(format!("{}. {SIZE_LIMITS}", causes::text(&error)).into())
+        }
+        ProduceError::UnknownPartition { .. } | ProduceError::Records(_) => PublishError::RecordRefused(error.into()),
         // Keys would move to other partitions, past what readers have not seen of them yet.
         ProduceError::PartitionsChanged { topic, before, now } => {
             PublishError::Refused(PartitionsChanged { topic, before, now }.into())

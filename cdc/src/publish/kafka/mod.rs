@@ -13,6 +13,7 @@ mod partition_counts;
 pub(crate) mod predecessor;
 pub(crate) mod progress_topic;
 mod recreated;
+mod topic_room;
 mod topic_rules;
 mod topics;
 mod transactional;
@@ -264,7 +265,7 @@ impl Publisher for KafkaPublisher {
     }
 
     async fn ensure_topic(&mut self, topic: &str) -> Result<(), PublishError> {
-        self.topics.ensure(topic).await.map(drop)
+        self.topics.ensure_if_room(topic).await
     }
 
     async fn topic_ids(&mut self, topics: &[Arc<str>]) -> Result<Vec<Option<u128>>, PublishError> {

@@ -4,7 +4,7 @@
 
 use pillion_client::ConfigEntry;
 
-use crate::router::OutboxEvent;
+use crate::router::{OutboxEvent, SIZE_LIMITS};
 
 /// The default foresees nothing.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl TopicRules {
         let bytes: usize = parts.flatten().map(bytes::Bytes::len).sum();
         let limit = self.batch_bytes_max.filter(|limit| bytes > *limit)?;
         Some(format!(
-            "a record of {bytes} bytes is too large for {topic}; raise its max.message.bytes, which is {limit}"
+            "a record of {bytes} bytes is too large for {topic}; raise its max.message.bytes, which is {limit}. {SIZE_LIMITS}"
         ))
     }
 }

@@ -11,11 +11,12 @@ use pillion_client::{Admin, AdminError, Client, ConfigResource, ErrorCode, Heade
 use super::creation::create_topic;
 use super::errors::{of_admin, of_client};
 use super::partition_counts::PartitionCounts;
+use super::topic_room::{TopicRoom, partition_limit};
 use super::topic_rules::TopicRules;
 use super::{moved_keys, progress_topic, recreated};
 use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
 use crate::publish::PublishError;
-use crate::router::OutboxEvent;
+use crate::router::{OutboxEvent, SIZE_LIMITS};
 use crate::status::Status;
 
 /// Topics of which it is remembered what was asked; beyond it they are asked again.
@@ -46,6 +47,7 @@ pub(super) struct Topics {
     keeps_original_partitions: bool,
     /// Missing topics that the cluster has refused to create for [`ids`](Self::ids).
     refused: BTreeSet<Arc<str>>,
+    room: Option<TopicRoom>,
 }
 
 impl Topics {
@@ -67,7 +69,45 @@ impl Topics {
                 && config.capture.is_enabled()
                 && config.on_partitions_changed == OnPartitionsChanged::Allow,
             refused: BTreeSet::new(),
+            room: TopicRoom::of(config),
         }
+    }
+
+    /// As [`ensure`](Self::ensure), unless an outbox row names a new topic for which there is [no room](super::topic_room).
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    pub(super) async fn ensure_if_room(&mut self, topic: &str) -> Result<(), PublishError> {
+        let is_routed = self.letters.as_deref().is_some_and(|letters| letters != topic);
+        let Some(room) = self.room.as_ref().filter(|_| is_routed) else { return self.ensure(topic).await.map(drop) };
+        // The creation reports a name that is invalid, and an ACL that hides the topic.
+        if !matches!(self.admin.topic_ids(&[topic.to_owned()]).await.as_deref(), Ok([None])) {
+            return self.ensure(topic).await.map(drop);
+        }
+        if let Some(error) = room.recent_refusal(topic) {
+            return Err(error);
+        }
+
+        let judged = room.judge(&self.admin.list_topics().await.map_err(of_admin)?);
+        if let Some(letters) = self.letters.as_deref().filter(|_| judged.needs_dead_letter_topic) {
+            // The first dead letter reports a failure.
+            let _ = self.create_for_letters(letters).await;
+        }
+        let reason = match judged.refusal {
+            Some(reason) => reason,
+            None => match self.ensure(topic).await {
+                Ok(_) => return Ok(()),
+                Err(error) => partition_limit(&error).ok_or(error)?,
+            },
+        };
+        self.room.as_mut().map_or(Ok(()), |room| Err(room.refuse(topic, reason)))
+    }
+
+    async fn create_for_letters(&self, letters: &str) -> Result<(), PublishError> {
+        if matches!(self.admin.topic_ids(&[letters.to_owned()]).await.map_err(of_admin)?[..], [None]) {
+            self.ensure(letters).await?;
+        }
+        Ok(())
     }
 
     /// Creates a topic for records if it is missing, and restores its settings if another client has recreated it.
@@ -76,7 +116,6 @@ impl Topics {
     /// # Errors
     /// [`PublishError`].
     pub(super) async fn ensure(&self, topic: &str) -> Result<u128, PublishError> {
-        self.status.add_destination(topic);
         let (mut lasting, mut is_new) = (self.wanted(topic), false);
         // Letters do not expire unless the user says so, or the cluster refuses that.
         if self.letters.as_deref() == Some(topic) && !lasting.configs.iter().any(|(name, _)| name == "retention.ms") {
@@ -84,6 +123,7 @@ impl Topics {
             is_new = self.create(lasting.clone()).await.unwrap_or(false);
         }
         is_new = is_new || self.create(self.wanted(topic)).await?;
+        self.status.add_destination(topic);
         if !is_new && self.declared.contains_key(topic) {
             self.configure_if_unused(&lasting).await?;
         }
@@ -236,7 +276,9 @@ impl Topics {
     pub(super) async fn refusal(&mut self, event: &OutboxEvent) -> Option<String> {
         let bytes = event.value.as_ref().map_or(0, bytes::Bytes::len);
         if let Some(limit) = self.max_request_size.filter(|limit| bytes > *limit) {
-            return Some(format!("a record of {bytes} bytes is larger than max.request.size, which is {limit}"));
+            return Some(format!(
+                "a record of {bytes} bytes is larger than max.request.size, which is {limit}. {SIZE_LIMITS}"
+            ));
         }
         if self.rules.get(&event.topic).is_some_and(|rules| rules.refusal(event).is_none()) {
             return None;

@@ -1,0 +1,118 @@
+//! Decides whether an outbox row may create its topic.
+//!
+//! A row names its topic, so a bad deploy can name thousands. They would use up the broker's partitions, and exceed the number
+//! that a subscription reads. With `on.error=dead-letter`, such rows become dead letters, and the rows of existing topics continue.
+
+use std::time::{Duration, Instant};
+
+use pillion_client::{AdminError, ErrorCode, TopicListing};
+
+use crate::config::{ConnectorConfig, OnError};
+use crate::publish::PublishError;
+
+/// The partitions in the cluster from which the dead-letter topic is created in advance, while there is still room for it.
+const CROWDED_PARTITIONS: usize = 16;
+/// The time for which a refusal also applies to other new topics, so that a flood of bad rows needs few requests.
+const REFUSAL_TIME: Duration = Duration::from_secs(1);
+const FIX: &str = "If rows have named topics by mistake, delete those with `pillion topic delete TOPIC`";
+
+pub(super) struct TopicRoom {
+    /// The fixed start of the names that the router produces.
+    prefix: String,
+    /// `max.routed.partitions`.
+    partitions_max: Option<usize>,
+    has_dead_letters: bool,
+    refusal: Option<(Instant, String)>,
+}
+
+/// The state of the cluster before a topic is created.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Room {
+    /// The reason why no further topic may be created.
+    pub(super) refusal: Option<String>,
+    pub(super) needs_dead_letter_topic: bool,
+}
+
+impl TopicRoom {
+    /// `None` if the connector creates topics without a check.
+    pub(super) fn of(config: &ConnectorConfig) -> Option<Self> {
+        let (partitions_max, has_dead_letters) =
+            (config.kafka.routed_partitions_max, config.on_error == OnError::DeadLetter);
+        let prefix = config.router.topic_replacement.split(['$', '\\']).next().unwrap_or_default().to_owned();
+        let is_checked = !config.capture.is_enabled() && (has_dead_letters || partitions_max.is_some());
+        is_checked.then_some(Self { prefix, partitions_max, has_dead_letters, refusal: None })
+    }
+
+    pub(super) fn judge(&self, topics: &[TopicListing]) -> Room {
+        let partitions = |prefix: &str| -> usize {
+            let counted = topics.iter().filter(|topic| topic.name.starts_with(prefix) && !topic.name.starts_with("__"));
+            counted.map(|topic| usize::try_from(topic.partitions).unwrap_or(0)).sum()
+        };
+        let (prefix, routed) = (&self.prefix, partitions(&self.prefix));
+        let refusal = self.partitions_max.filter(|limit| routed >= *limit).map(|limit| {
+            format!("the topics named {prefix}* have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting")
+        });
+        Room { refusal, needs_dead_letter_topic: self.has_dead_letters && partitions("") >= CROWDED_PARTITIONS }
+    }
+
+    /// The error for `topic`, if another topic has just been refused.
+    pub(super) fn recent_refusal(&self, topic: &str) -> Option<PublishError> {
+        let (_, reason) = self.refusal.as_ref().filter(|(time, _)| time.elapsed() < REFUSAL_TIME)?;
+        Some(self.error(topic, reason))
+    }
+
+    pub(super) fn refuse(&mut self, topic: &str, reason: String) -> PublishError {
+        let error = self.error(topic, &reason);
+        self.refusal = Some((Instant::now(), reason));
+        error
+    }
+
+    /// A valid event may meet a full cluster too, so `on.error=skip` must not drop it.
+    fn error(&self, topic: &str, reason: &str) -> PublishError {
+        let message = format!("topic {topic} cannot be created: {reason}").into();
+        if self.has_dead_letters { PublishError::RecordRefused(message) } else { PublishError::Refused(message) }
+    }
+}
+
+/// The cause and the fix, if the cluster has refused a topic for its number of partitions. Other policies have the same code,
+/// and concern the connector's settings instead of a row.
+pub(super) fn partition_limit(error: &PublishError) -> Option<String> {
+    let PublishError::Refused(cause) = error else { return None };
+    match cause.downcast_ref()? {
+        AdminError::Refused { code: ErrorCode::PolicyViolation, message: Some(message), .. }
+            if message.contains("partitions") =>
+        {
+            Some(format!("{} (POLICY_VIOLATION). {FIX}", message.trim_end_matches('.')))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room(partitions_max: Option<usize>, topics: &[(&str, i32)]) -> Room {
+        let listing = |&(name, partitions): &(&str, i32)| TopicListing {
+            name: name.to_owned(),
+            topic_id: uuid::Uuid::nil(),
+            is_internal: false,
+            partitions,
+        };
+        let room =
+            TopicRoom { prefix: "outbox.event.".to_owned(), partitions_max, has_dead_letters: true, refusal: None };
+        room.judge(&Vec::from_iter(topics.iter().map(listing)))
+    }
+
+    #[test]
+    fn only_routed_topics_count_towards_the_limit() {
+        let topics = [("outbox.event.a", 3), ("outbox.event.b", 3), ("other", 5), ("__consumer_offsets", 50)];
+        assert_eq!(room(Some(7), &topics), Room { refusal: None, needs_dead_letter_topic: false });
+        assert!(room(Some(6), &topics).refusal.unwrap().contains("have 6 partitions, and max.routed.partitions is 6"));
+    }
+
+    #[test]
+    fn a_crowded_cluster_gets_the_dead_letter_topic_in_advance() {
+        assert_eq!(room(None, &[("other", 16)]), Room { refusal: None, needs_dead_letter_topic: true });
+    }
+}
