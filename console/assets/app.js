@@ -195,7 +195,9 @@ if (redirected) {
 }
 
 fetchJson("api/overview").then((seen) => {
-  Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions, hasTraces: seen.hasTraces, user: seen.user });
+  // A proxy that adds no header hides itself from the server, which still refuses this page's origin.
+  const isProxied = !seen.user && !seen.settings.allowWrites && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
+  Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions && !isProxied, hasTraces: seen.hasTraces, user: seen.user });
   showNavigation(seen);
   if (seen.user) showUser(seen.user);
 }, () => {}).finally(route);

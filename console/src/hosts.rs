@@ -14,7 +14,7 @@ pub(crate) enum AllowedHosts {
     Listed(Vec<String>),
     /// Everything.
     Any,
-    /// The default beyond loopback: everything, but see [`AllowedHosts::allows_administration`].
+    /// The default beyond loopback with `ui.unlisted.hosts=allow`: everything, but see [`AllowedHosts::allows_administration`].
     Unset,
 }
 
@@ -22,6 +22,12 @@ impl AllowedHosts {
     /// The rule without `ui.allowed.hosts`.
     pub(crate) fn default_for(address: SocketAddr) -> Self {
         if address.ip().is_loopback() { Self::Loopback } else { Self::Unset }
+    }
+
+    /// The rule that lists only the host of a `HOST:PORT`.
+    pub(crate) fn only(address: Option<&str>) -> Self {
+        let host = address.and_then(|address| address.rsplit_once(':')).map(|(host, _)| normalize(host));
+        Self::Listed(Vec::from_iter(host.filter(|host| !host.is_empty() && !host.starts_with('*'))))
     }
 
     /// Parses the value of `ui.allowed.hosts`.

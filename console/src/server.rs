@@ -161,7 +161,12 @@ impl Console {
         }
         let (of, until) = (self.watched.clone(), stop.clone());
         tasks.spawn(async move { history.keep(of, until).await });
-        let rules = Guard::new(options.hosts_for(self.address), config.allow_writes, Arc::clone(memory), without_user);
+        let rules = Guard::new(
+            options.hosts_for(self.address, config.listen.as_deref()),
+            config.allow_writes,
+            Arc::clone(memory),
+            without_user,
+        );
         let rules = rules.allowing(EventActions::of(options, self.address));
         let routes = routes.layer(from_fn_with_state(rules.requiring(login, self.certificate.is_some()), guard));
         let limits = Limits::within(memory.connection_bytes(), self.certificate.is_some());
@@ -172,8 +177,12 @@ impl Console {
 
     fn serve_probes(&self, listener: TcpListener, address: SocketAddr, options: &ConsoleOptions, memory: &Arc<Memory>) {
         let is_restricted = self.has_login && !options.are_metrics_public;
-        let rules =
-            Guard::new(options.hosts_for(address), false, Arc::clone(memory), self.view_without_user(is_restricted));
+        let rules = Guard::new(
+            options.hosts_for(address, options.metrics_listen.as_deref()),
+            false,
+            Arc::clone(memory),
+            self.view_without_user(is_restricted),
+        );
         let router = probe_routes().layer(from_fn_with_state(rules, guard));
         let limits = Limits { connections: CONNECTIONS_MIN, ..Limits::within(memory.connection_bytes(), false) };
         let service = HttpService { router, limits, certificate: None };
@@ -287,7 +296,7 @@ fn warn_if_exposed(
     if !has_login {
         let may = if config.allow_writes { "read, produce and delete" } else { "read" };
         let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
-        let advice = if options.allowed_hosts.is_none() { unset } else { "" };
+        let advice = if options.allowed_hosts.is_none() && !options.refuses_unlisted_hosts { unset } else { "" };
         tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
     } else if !has_tls {
         tracing::warn!(%address, "the console receives passwords without encryption; set ui.ssl.certificate.location, or use a TLS proxy");
