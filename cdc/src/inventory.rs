@@ -41,6 +41,12 @@ const GRANTS: &str = "SELECT DISTINCT jsonb_build_object('table', format('%I.%I'
             AND pg_has_role(w.oid, grantee, 'USAGE') AND has_schema_privilege(w.oid, n.oid, 'USAGE')))
     LIMIT 10000";
 
+/// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. So the relation `c` is
+/// read only if its owner is pillion's role, may create schemas, or owns a published table. An isolated service is none of these.
+const HAS_TRUSTED_OWNER: &str = "(pg_has_role(c.relowner, current_user, 'MEMBER')
+    OR has_database_privilege(c.relowner, current_database(), 'CREATE')
+    OR EXISTS (SELECT FROM pg_publication_rel JOIN pg_class p ON p.oid = prrelid WHERE p.relowner = c.relowner))";
+
 /// One database on one server.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -219,9 +225,10 @@ async fn read(url: String, host: PostgresUrl) -> Option<Inventory> {
         let condition = if table.outbox.is_some() { "error IS NULL" } else { "true" };
         // A denied query would be in the server's log every minute.
         let is_readable = format!(
-            "SELECT to_json(CASE WHEN has_schema_privilege({}, 'USAGE') THEN has_table_privilege({}, 'SELECT') END)",
+            "SELECT to_json(CASE WHEN has_schema_privilege({}, 'USAGE')
+                THEN has_table_privilege({name}, 'SELECT') AND EXISTS (SELECT FROM pg_class c WHERE oid = to_regclass({name}) AND {HAS_TRUSTED_OWNER}) END)",
             literal(&table.schema),
-            literal(&name)
+            name = literal(&name)
         );
         let query = format!("SELECT extract(epoch FROM now() - {time})::int8 FROM {name} WHERE {condition}");
         if rows(&control, &is_readable).await == Some(vec![true]) {
