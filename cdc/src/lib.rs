@@ -110,7 +110,7 @@ pub mod internal {
     pub mod authorship {
         pub use crate::admin::destinations::recall_destinations;
         pub use crate::publish::authorship::own_producer_ids;
-        pub use crate::status::destinations::{claim_recall, sends_to};
+        pub use crate::status::destinations::{claim_recall, destinations, sends_to};
     }
 
     /// Copies of a connector's slot, for backups of the broker.

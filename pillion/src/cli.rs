@@ -144,6 +144,16 @@ enum Command {
     Generate(generate::Arguments),
 }
 
+/// The text that follows the message of a command that has failed.
+pub(crate) fn advice() -> &'static str {
+    match project::has_unread_file() {
+        true => {
+            "\nThis folder's pillion.toml was not read. If it has the settings for this command, add --config pillion.toml."
+        }
+        false => "",
+    }
+}
+
 impl CommandLine {
     /// Parses the process's arguments. A usage error or `--help` ends the process.
     pub(crate) fn read() -> Self {
@@ -172,11 +182,6 @@ impl CommandLine {
         let (mut matches, files) = project::parse(&mut command, arguments, project::Candidate::find().as_ref())?;
         let parsed = Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))?;
         Ok(Self { files, ..parsed })
-    }
-
-    /// The text that follows the message if the command fails.
-    pub(crate) fn advice(&self) -> &'static str {
-        self.files.advice()
     }
 
     /// With every command's flags and description.

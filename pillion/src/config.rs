@@ -20,6 +20,7 @@ mod kafka;
 mod keys;
 mod layers;
 mod listeners;
+mod lists;
 mod messages;
 mod named;
 mod problem;

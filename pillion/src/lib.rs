@@ -35,14 +35,12 @@ use std::process::ExitCode;
 /// Runs the command that the process's arguments name, and returns its exit code.
 #[doc(hidden)]
 pub fn run() -> ExitCode {
-    let command_line = cli::CommandLine::read();
-    let advice = command_line.advice();
-    match command_line.execute() {
+    match cli::CommandLine::read().execute() {
         Ok(()) => ExitCode::SUCCESS,
         // `pillion consume … | head`: the reader has seen enough.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + advice));
+            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + cli::advice()));
             ExitCode::FAILURE
         }
     }

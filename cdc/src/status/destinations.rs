@@ -19,6 +19,11 @@ pub fn sends_to(status: &Status, topic: &str) -> bool {
     status.shared.destinations.lock().topics.contains(topic)
 }
 
+/// The topics to which the connector is known to send.
+pub fn destinations(status: &Status) -> Vec<String> {
+    Vec::from_iter(status.shared.destinations.lock().topics.iter().cloned())
+}
+
 /// Whether the caller should recall the topics of the connector's earlier runs. It is true once in ten minutes.
 pub fn claim_recall(status: &Status) -> bool {
     let mut destinations = status.shared.destinations.lock();

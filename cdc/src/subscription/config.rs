@@ -53,8 +53,8 @@ type Row = Setting<SubscriptionConfig>;
 #[rustfmt::skip]
 static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
     Row::new("topics", topics(), "", field!(topics), "the topics to deliver; a missing one is waited for"),
-    Row::new("topics.pattern", text("a regular expression").matching(|it| !it.is_empty() && Regex::new(it).is_ok()).optional(),
-        "", field!(pattern), "the pattern for the whole names of further topics; it matches no name that starts with two underscores"),
+    Row::new("topics.pattern", pattern().optional(), "", field!(pattern),
+        "the patterns for the whole names of further topics; they match no name that starts with two underscores"),
     Row::new("table", table(), "public.received_events", field!(table),
         "the table that receives the events; its name is the prefix of the other tables and of the functions"),
     Row::new("auto.offset.reset", choice(&[("earliest", false), ("latest", true)]), "earliest", field!(starts_at_end),
@@ -141,6 +141,36 @@ fn topics() -> Parser<Vec<String>> {
         names.into_iter().map(|name| is_topic_name(name).then(|| name.to_owned())).collect()
     })
     .reporting("comma-separated topic names; use topics.pattern for a regular expression")
+}
+
+fn pattern() -> Parser<String> {
+    Parser::new(List, "comma-separated regular expressions", |list| {
+        Some(alternatives(list)).filter(|it| !it.is_empty() && Regex::new(it).is_ok())
+    })
+    .shown(String::clone)
+}
+
+/// Joins a list into one expression. No topic's name has a comma, a semicolon or a space, so outside brackets they are separators.
+fn alternatives(list: &str) -> String {
+    let (mut depth, mut is_in_class, mut is_escaped) = (0_u32, false, false);
+    let is_separator = |character: char| {
+        let was_escaped = std::mem::take(&mut is_escaped);
+        match character {
+            _ if was_escaped => {}
+            '\\' => is_escaped = true,
+            '[' | ']' => is_in_class = character == '[',
+            _ if is_in_class => {}
+            '(' | '{' => depth += 1,
+            ')' | '}' => depth = depth.saturating_sub(1),
+            _ => return depth == 0 && (matches!(character, ',' | ';' | '|') || character.is_whitespace()),
+        }
+        false
+    };
+    // The flag `x` gives spaces and line breaks another meaning.
+    if list.starts_with("(?x") {
+        return list.to_owned();
+    }
+    Vec::from_iter(list.split(is_separator).filter(|entry| !entry.is_empty())).join("|")
 }
 
 /// The names appear in function bodies and comments, so they have no character that could end one.

@@ -84,6 +84,7 @@ pub(super) async fn run(
         }
     }
     let logs = topics.logs(&admin).await?;
+    status.set_selects_no_topic(logs.is_empty());
     repeats::check_tables(database, &client, &logs).await?;
     let findings = &read_findings(database, &client, &logs).await?;
     let stored = register(config, &client, &mut store, positions, logs).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -76,6 +77,7 @@ pub struct SubscriptionSnapshot {
 #[derive(Debug, Clone, Default)]
 pub struct SubscriptionStatus {
     snapshot: Arc<Mutex<SubscriptionSnapshot>>,
+    selects_no_topic: Arc<AtomicBool>,
     /// The topics that the broker in this process has deleted.
     pub deletions: Deletions,
 }
@@ -89,6 +91,15 @@ impl SubscriptionStatus {
     /// The event types a few seconds ago.
     pub fn event_types(&self) -> Arc<EventTypes> {
         Arc::clone(&self.snapshot.lock().types)
+    }
+
+    /// Whether its last session found no topic to read.
+    pub fn selects_no_topic(&self) -> bool {
+        self.selects_no_topic.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_selects_no_topic(&self, selects_none: bool) {
+        self.selects_no_topic.store(selects_none, Ordering::Relaxed);
     }
 
     /// Marks a subscription that this process does not run for now.

@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use pillion_broker::internal::losses::record_expired;
 use pillion_broker::internal::{DeletedTopic, deleted_topics};
+use pillion_cdc::internal::authorship::destinations;
 use pillion_cdc::internal::subscription::{
     Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState, UndoneEvents,
 };
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
-use crate::watched::{Watched, WatchedSubscription};
+use crate::watched::{Watched, WatchedConnector, WatchedSubscription};
 
 /// Long enough for a deployment of the workers.
 pub(super) const WORKER_TIME: Duration = Duration::from_secs(300);
@@ -72,7 +73,41 @@ pub(super) fn check(
         if watched.permits(Role::Administrator) { seen.queue.as_ref().and_then(Queue::blocker) } else { None };
     let since_advance = seen.advanced_at.map(|time| now.duration_since(time));
     let waiting = watched.stuck_time().map(|stuck_time| Waiting { stuck_time, since_advance });
-    problems(&Subject::named("subscription", &config.name), &seen, blocker, !config.is_implicit, waiting)
+    let subject = Subject::named("subscription", &config.name);
+    let mut problems = problems(&subject, &seen, blocker, !config.is_implicit, waiting);
+    if seen.state == SubscriptionState::Delivering && config.pattern.is_some() && status.selects_no_topic() {
+        problems.extend(unmatched(&subject, &published_topics(watched), config.topic_filter(), watched.stuck_time()));
+    }
+    problems
+}
+
+fn published_topics(watched: &Watched) -> Vec<String> {
+    let mut topics = Vec::new();
+    for WatchedConnector { config, .. } in watched.connectors() {
+        let has_events = |topic: &String| *topic != config.dead_letter_topic && !topic.starts_with("__");
+        topics.extend(destinations(&config.status).into_iter().filter(has_events));
+    }
+    topics
+}
+
+/// The problem of a subscription that reads no topic, while connectors send to `published`.
+pub(super) fn unmatched(
+    subject: &Subject,
+    published: &[String],
+    selects: impl Fn(&str) -> bool,
+    stuck_time: Option<Duration>,
+) -> Option<Problem> {
+    let problem = |topic: &String, detail| codes::TOPICS_UNMATCHED.of(subject, detail).revealing(Some(topic), None);
+    if let Some(topic) = published.iter().find(|topic| selects(topic)) {
+        // A subscription finds a new topic within seconds, unless an ACL hides it or it reads another cluster.
+        return Some(problem(topic, format!("it cannot find {topic}")).critical_if(false).after(TOPIC_TIME, 0));
+    }
+    let topic = published.first()?;
+    let problem = problem(topic, format!("connectors publish to other topics, such as {topic}"));
+    Some(match stuck_time {
+        Some(time) => problem.warning_for(time, 0),
+        None => problem.critical_if(false),
+    })
 }
 
 /// Lets the subscriptions find out whether a deleted topic had undelivered events.

@@ -259,7 +259,7 @@ fn group<const N: usize>(has_members: bool, partitions: fn(i64) -> [(Option<i64>
         };
         let partitions = (0..).zip(partitions(second as i64)).map(backlog).collect();
         let group = GroupBacklog { name: "g".into(), has_members, partitions };
-        let problem = positions.problem(&group, start + Duration::from_secs(second));
+        let problem = positions.problem(&group, start + Duration::from_secs(second), |_, _| None);
         positions.end_check();
         Vec::from_iter(problem)
     })
@@ -283,6 +283,31 @@ fn one_stuck_partition_is_critical_only_in_a_group_with_members_that_commit() {
 }
 
 #[test]
+fn a_pattern_without_a_topic_is_a_problem_once_connectors_publish() {
+    let subject = Subject::named("subscription", "s");
+    let listed = |published: &[String], is_selected: bool, stuck_time: Option<u64>| {
+        let stuck_time = stuck_time.map(Duration::from_secs);
+        changes(|_| Vec::from_iter(subscriptions::unmatched(&subject, published, |_| is_selected, stuck_time)))
+    };
+    let published = ["outbox.event.order".to_owned()];
+    assert_eq!(listed(&[], false, Some(100)), NONE);
+    assert_eq!(listed(&published, false, Some(100)), ["0: warning topics-unmatched", "100: critical topics-unmatched"]);
+    assert_eq!(listed(&published, false, None), ["0: warning topics-unmatched"]);
+    assert_eq!(listed(&published, true, Some(100)), ["180: warning topics-unmatched"]);
+}
+
+#[test]
+fn a_blocking_transaction_is_named() {
+    let (mut positions, start) = (groups::Positions::default(), Instant::now());
+    let blocked = Backlog { position: Some(0), blocking_transaction: Some(1), ..Backlog::default() };
+    let group = GroupBacklog { name: "g".into(), has_members: true, partitions: vec![blocked] };
+    let mut check =
+        |second| positions.problem(&group, start + Duration::from_secs(second), |_, _| Some("job-`7".into()));
+    assert!(check(0).is_none());
+    assert!(check(100).unwrap().fix.contains("the producer with the transactional id \"job-'7\""));
+}
+
+#[test]
 fn a_fetched_first_record_and_an_idle_transaction_are_stalls() {
     let group = |change: fn(&mut Backlog, u64)| {
         let (mut positions, start) = (groups::Positions::default(), Instant::now());
@@ -291,7 +316,7 @@ fn a_fetched_first_record_and_an_idle_transaction_are_stalls() {
             change(&mut backlog, second);
             let partitions = vec![Backlog { position: Some(0), ..Backlog::default() }, backlog];
             let group = GroupBacklog { name: "g".into(), has_members: true, partitions };
-            Vec::from_iter(positions.problem(&group, start + Duration::from_secs(second)))
+            Vec::from_iter(positions.problem(&group, start + Duration::from_secs(second), |_, _| None))
         })
     };
     assert_eq!(group(|it, second| it.is_start_fetched = second == 0), ["90: warning group-stalled"]);

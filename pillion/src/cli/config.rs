@@ -15,8 +15,13 @@ use serde_json::{Value, json};
 
 use super::connectors::print_warnings;
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
+use super::project;
 use super::text::Table;
-use crate::config::{self, Layers, Part, Parts};
+use crate::config::{self, Configuration, Layers, Part, Parts};
+
+const EVERYTHING: Parts = Parts { broker: true, connector: true };
+const READ_AS_FALLBACK: &str = "pillion.toml has no line `defaults` with a value of 0.4 or later. `pillion run` reads the file only \
+    because nothing else names a database, and other commands need --config pillion.toml";
 
 /// Show the effective settings and their sources
 #[derive(Debug, Args)]
@@ -131,7 +136,11 @@ impl Arguments {
 
 impl Source {
     fn layers(&self) -> Layers {
-        self.configuration.layers(Parts { broker: true, connector: true }, |layers| {
+        self.layers_with(&self.configuration)
+    }
+
+    fn layers_with(&self, flags: &ConfigurationFlags) -> Layers {
+        flags.layers(EVERYTHING, |layers| {
             self.broker.add_to(layers);
             self.replica_set.add_to(layers);
             self.connector.add_to(layers);
@@ -141,20 +150,36 @@ impl Source {
 
 impl Check {
     fn execute(&self) -> Result<()> {
-        let mut layers = self.source.layers();
+        let given = &self.source.configuration;
+        let mut flags = ConfigurationFlags { config: given.config.clone(), set: given.set.clone() };
+        project::add_if_needed(&mut flags, |flags| {
+            Configuration::read(self.source.layers_with(flags), EVERYTHING).map(drop)
+        });
+        let mut layers = self.source.layers_with(&flags);
         layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
-        let (problems, warnings) = match rehearsal::check(layers) {
+        let (problems, mut warnings) = match rehearsal::check(layers) {
             Ok(warnings) => (Vec::new(), warnings),
             Err(problems) => (problems, Vec::new()),
         };
+        if project::has_unread_file() {
+            warnings.push(project::UNREAD.to_owned());
+        } else if flags.config.len() > given.config.len() {
+            warnings.push(READ_AS_FALLBACK.to_owned());
+        }
+
         let mut stdout = std::io::stdout().lock();
         if self.json {
-            let document = json!({ "usable": problems.is_empty(), "problems": problems, "warnings": warnings });
+            let files =
+                Vec::from_iter(flags.config.iter().map(|path| config::redaction::masked(&path.to_string_lossy())));
+            let document =
+                json!({ "usable": problems.is_empty(), "problems": problems, "warnings": warnings, "files": files });
             writeln!(stdout, "{document}")?;
         } else {
             warnings.iter().try_for_each(|warning| writeln!(stdout, "warning: {warning}"))?;
             problems.iter().try_for_each(|problem| writeln!(stdout, "problem: {problem}"))?;
-            if problems.is_empty() {
+            if problems.is_empty() && flags.config.is_empty() {
+                writeln!(stdout, "no file was read; the environment and the flags have no problem")?;
+            } else if problems.is_empty() {
                 writeln!(stdout, "the configuration is valid")?;
             }
         }

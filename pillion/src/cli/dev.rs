@@ -136,6 +136,9 @@ impl Arguments {
 
     async fn run(mut self, view: Option<&TraceView>) -> Result<()> {
         let stop = signals::stop_on_signal()?;
+        if super::project::has_unread_file() {
+            tracing::warn!("{}", super::project::UNREAD);
+        }
         let traces = view.map(TraceView::store);
         let state_parent = self.state_parent().map(Path::to_owned);
         let kept = self.broker.data_dir.take();

@@ -68,7 +68,7 @@ fn run_boxed(
     adjust(&mut settings);
     // Kept until everything has ended, so that the last spans leave.
     let _telemetry = init_with(&settings)?;
-    super::project::log_file();
+    super::project::log_file(kind);
     event_loop()?.block_on(work)
 }
 

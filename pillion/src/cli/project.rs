@@ -1,6 +1,7 @@
 //! Gives a command the project's file without `--config`.
 //!
-//! Only a file that chooses the newer defaults is read in this way, so that an older script keeps its meaning.
+//! Only a file that chooses the newer defaults is read in this way, so that an older script keeps its meaning. `pillion run`
+//! and its check also read any other `pillion.toml` if they would fail without it, because no working script depends on that failure.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,13 +9,16 @@ use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use pillion_console::internal::problems::commands;
 
+use super::flags::ConfigurationFlags;
+use super::process::Kind;
 use super::text::escaped;
-use crate::config;
+use crate::config::{self, ConfigurationError};
 
 pub(super) const FILE: &str = "pillion.toml";
 /// The folder in which `pillion dev` keeps its lock and the URLs of its databases.
@@ -30,6 +34,13 @@ const DEPLOYING: [&str; 3] = ["dev", "setup", "restore"];
 
 /// The project's file of a service, until its log is ready.
 static SERVICE_FILE: OnceLock<String> = OnceLock::new();
+
+/// Whether the folder has a file that the command could use, but has not read.
+static IS_UNREAD: AtomicBool = AtomicBool::new(false);
+
+/// The notice of such a file.
+pub(super) const UNREAD: &str = "this folder's pillion.toml was not read, because it has no line `defaults` with a value of 0.4 or later. \
+    If it has the settings for this command, add --config pillion.toml";
 
 /// The way in which a command came by its configuration files.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -68,8 +79,10 @@ impl Candidate {
 fn chooses_newer_defaults(text: &str) -> bool {
     let unquoted = |text: &str| text.split('#').next().unwrap_or_default().trim().replace(['"', '\''], "");
     let mut assignments = text.split(['\n', '\r']).filter_map(|line| line.split_once('='));
-    assignments
-        .any(|(key, value)| unquoted(key) == config::defaults::KEY && unquoted(value) != config::defaults::ORIGINAL)
+    assignments.any(|(key, value)| {
+        unquoted(key) == config::defaults::KEY
+            && config::defaults::normalized(&unquoted(value)) != config::defaults::ORIGINAL
+    })
 }
 
 /// Parses a command line, and adds the project's file if the command takes one and has none.
@@ -148,17 +161,8 @@ impl Files {
             {
                 commands::set_files(files);
             }
-            Self::Named(_) | Self::None | Self::Unread => {}
-        }
-    }
-
-    /// The text to add to an error.
-    pub(super) fn advice(&self) -> &'static str {
-        match self {
-            Self::Unread => {
-                "\nThis folder's pillion.toml was not read. If it has the settings for this command, add --config pillion.toml."
-            }
-            _ => "",
+            Self::Unread => IS_UNREAD.store(true, Ordering::Relaxed),
+            Self::Named(_) | Self::None => {}
         }
     }
 }
@@ -191,8 +195,32 @@ pub(super) fn link_data_directory(file: &Path, data_directory: &Path) -> std::io
     std::os::unix::fs::symlink(target, own.join(DATA_LINK))
 }
 
-/// Logs the file that a service has read without `--config`.
-pub(super) fn log_file() {
+pub(super) fn has_unread_file() -> bool {
+    IS_UNREAD.load(Ordering::Relaxed)
+}
+
+/// Adds the folder's unread file to `flags` if `pillion run` would fail without it. `read` reads them as that command does.
+pub(super) fn add_if_needed(
+    flags: &mut ConfigurationFlags,
+    read: impl Fn(&ConfigurationFlags) -> Result<(), ConfigurationError>,
+) {
+    let Some(error) = has_unread_file().then(|| read(flags).err()).flatten() else { return };
+    flags.config.push(FILE.into());
+    // The file's own mistakes are reported if nothing else names a database.
+    if !error.lacks_only_database && read(flags).is_err() {
+        flags.config.pop();
+        return;
+    }
+    IS_UNREAD.store(false, Ordering::Relaxed);
+    SERVICE_FILE.get_or_init(|| FILE.to_owned());
+    commands::set_files(&[FILE.to_owned()]);
+}
+
+/// Logs the file that a service has read without `--config`, or has left unread.
+pub(super) fn log_file(kind: Kind) {
+    if kind == Kind::Service && has_unread_file() {
+        tracing::warn!("{UNREAD}");
+    }
     if let Some(file) = SERVICE_FILE.get() {
         tracing::info!(file, "using the project's configuration");
     }
@@ -241,7 +269,7 @@ mod tests {
         for text in ["defaults = \"0.4\"  # note", "a = 1\r\n 'defaults'=0.4\r\n[broken", "defaults = '0.5'"] {
             assert!(chooses_newer_defaults(text), "{text}");
         }
-        for text in ["", "# defaults = '0.4'", "defaults = \"0.3\" # not 0.4", "a.defaults = 1"] {
+        for text in ["", "# defaults = '0.4'", "defaults = \"0.3\" # not 0.4", "defaults = '0.3.0'", "a.defaults = 1"] {
             assert!(!chooses_newer_defaults(text), "{text}");
         }
     }

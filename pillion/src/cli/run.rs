@@ -5,7 +5,8 @@ use clap::Args;
 
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
-use crate::config::Parts;
+use super::project;
+use crate::config::{Configuration, Parts};
 use crate::{sidecar, signals};
 
 /// Run the broker, the connectors and the subscriptions
@@ -37,13 +38,18 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let read = move || {
-            self.configuration.read(Parts { broker: true, connector: true }, |layers| {
-                self.broker.add_to(layers);
-                self.replica_set.add_to(layers);
-                self.connector.add_to(layers);
-            })
+        let Self { broker, replica_set, connector, configuration: mut flags } = self;
+        let read_from = move |flags: &ConfigurationFlags| {
+            let parts = Parts { broker: true, connector: true };
+            let layers = flags.layers(parts, |layers| {
+                broker.add_to(layers);
+                replica_set.add_to(layers);
+                connector.add_to(layers);
+            });
+            Configuration::read(layers, parts)
         };
+        project::add_if_needed(&mut flags, |flags| read_from(flags).map(drop));
+        let read = move || -> Result<Configuration> { Ok(read_from(&flags)?) };
         let configuration = read()?;
         let level = configuration.log_level.clone();
         process::run_at(Kind::Service, level.as_deref(), async {

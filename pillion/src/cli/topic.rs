@@ -200,13 +200,17 @@ impl List {
 pub(super) fn assignment(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => {
-            Ok((key.to_owned(), crate::config::in_unit_of(key, value).unwrap_or(value.to_owned())))
+            Ok((key.to_owned(), crate::config::in_unit_of(key, value).transpose()?.unwrap_or(value.to_owned())))
         }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
-fn setting_or_file(text: &str) -> Result<String, &'static str> {
-    let is_valid = assignment(text).is_ok() || std::path::Path::new(text).exists();
-    if is_valid { Ok(text.to_owned()) } else { Err("expected KEY=VALUE, or a file that exists") }
+fn setting_or_file(text: &str) -> Result<String, String> {
+    match assignment(text) {
+        Err(reason) if !std::path::Path::new(text).exists() => {
+            Err(if text.contains('=') { reason } else { "expected KEY=VALUE, or a file that exists".to_owned() })
+        }
+        _ => Ok(text.to_owned()),
+    }
 }

@@ -106,6 +106,18 @@ pub(crate) const NEWER_DEFAULTS: &[NewerDefault] = &[
         value: Value::Fixed("skip"),
         effect: "Subscriptions do not deliver the events of transactions that a failover or a restore has undone.",
     },
+    NewerDefault {
+        since: "0.5",
+        key: "max.routed.partitions",
+        value: Value::Fixed("800"),
+        effect: "Rows that name ever new topics become dead letters before they exhaust the broker or stop a subscription.",
+    },
+    NewerDefault {
+        since: "0.5",
+        key: "ui.unlisted.hosts",
+        value: Value::Fixed("refuse"),
+        effect: "On every address, the web console responds only to the host names that it was given.",
+    },
 ];
 
 impl NewerDefault {
@@ -121,12 +133,30 @@ impl NewerDefault {
     }
 }
 
+/// The first two numbers of a version, such as `0.4.1`, `v0.4`, or the output of `pillion --version`.
+fn release(value: &str) -> Option<(u32, u32)> {
+    let version = value.trim().trim_start_matches("pillion").trim_start().trim_start_matches(['v', 'V']);
+    let numbers: Vec<u32> = version.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    matches!(numbers.len(), 2 | 3).then(|| (numbers[0], numbers[1]))
+}
+
+/// The value as [`VALUES`] spells it. Text that is no version is unchanged.
+pub(crate) fn normalized(value: &str) -> String {
+    match release(value) {
+        Some((0, 1 | 2)) => ORIGINAL.to_owned(),
+        Some((major, minor)) => format!("{major}.{minor}"),
+        None => value.to_owned(),
+    }
+}
+
 /// The problem with a value that this release does not know.
 pub(super) fn problem(said: &Said) -> Option<String> {
-    let Setting { value, origin } = said.plain.get(KEY)?;
-    let expected = VALUES.join(", ");
-    (!VALUES.contains(&value.trim()))
-        .then(|| format!("{KEY} ({origin}): expected one of {expected}; a later value needs a later pillion"))
+    let Setting { value, origin } = said.plain.get(KEY).filter(|setting| !VALUES.contains(&setting.value.trim()))?;
+    let cause = match release(value) > release(NEWEST) {
+        true => "a later value needs a later pillion",
+        false => "write a release's number, so that an upgrade changes no default",
+    };
+    Some(format!("{KEY} ({origin}): expected one of {}; {cause}", VALUES.join(", ")))
 }
 
 /// The values whose defaults this value of the line adds to the original ones.

@@ -6,23 +6,77 @@ use jiff::{Span, SpanRelativeTo};
 
 /// Ten years. A longer duration is a typing error.
 const LONGEST: Duration = Duration::from_secs(315_360_000);
+const EXPECTED: &str = "expected a duration with a unit (ms, s, m, h, d or w), such as 30s, 1h30m or 7d";
+
+/// The endings of the keys that take a duration, each with its unit in milliseconds and the problem with a finer value.
+const KEY_UNITS: [(&str, u64, &str); 4] = [
+    (".ms", 1, "expected a duration in whole milliseconds"),
+    (".seconds", 1_000, "expected a duration in whole seconds"),
+    (".minutes", 60_000, "expected a duration in whole minutes"),
+    (".hours", 3_600_000, "expected a duration in whole hours"),
+];
 
 /// Parses a duration. A day has 24 hours; months and years are refused, because their length varies.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    parse(text).map_err(str::to_owned)
+}
+
+fn parse(text: &str) -> Result<Duration, &'static str> {
+    let lower = text.trim().to_ascii_lowercase();
+    if !lower.starts_with('p') && text.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M") {
+        return Err("the unit M could mean minutes or months; write a duration such as 5min or 150d");
+    }
     // `12:00:00` could also be a time of day.
-    let span = text.trim().parse::<Span>().ok().filter(|_| !text.contains(':'));
-    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-    match signed.and_then(|signed| Duration::try_from(signed).ok()) {
-        Some(duration) if duration <= LONGEST => Ok(duration),
-        Some(_) => Err("expected at most ten years".to_owned()),
-        None => Err("expected a duration with a unit (ms, s, m, h, d or w), such as 30s, 1h30m or 7d".to_owned()),
+    let span = fraction_in_hours(&lower)
+        .unwrap_or(lower)
+        .parse::<Span>()
+        .ok()
+        .filter(|_| !text.contains(':'))
+        .ok_or(EXPECTED)?;
+    if span.get_years() != 0 || span.get_months() != 0 {
+        return Err("months and years vary in length; write the duration in days, such as 30d or 365d");
+    }
+    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| EXPECTED)?;
+    match Duration::try_from(signed) {
+        Ok(duration) if duration <= LONGEST => Ok(duration),
+        Ok(_) => Err("expected at most ten years"),
+        Err(_) => Err("a duration cannot be negative; a setting that can be unlimited takes -1 without a unit"),
     }
 }
 
-/// Converts a duration into the unit that ends the key's name, if it is a whole number of that unit.
-pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<String> {
-    let units = [(".ms", 1), (".seconds", 1_000), (".minutes", 60_000), (".hours", 3_600_000)];
-    let unit = Duration::from_millis(units.iter().find(|(suffix, _)| key.ends_with(suffix))?.1).as_nanos();
-    let nanoseconds = parse_duration(value).ok()?.as_nanos();
-    nanoseconds.is_multiple_of(unit).then(|| (nanoseconds / unit).to_string())
+/// Rewrites `1.5d`, because the parser allows a fraction only of hours and smaller units.
+fn fraction_in_hours(text: &str) -> Option<String> {
+    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
+    let hours = match unit.trim() {
+        "d" | "day" | "days" => 24.0,
+        "w" | "week" | "weeks" => 168.0,
+        _ => return None,
+    };
+    number.contains('.').then(|| Some(format!("{:.6}h", number.parse::<f64>().ok()? * hours)))?
+}
+
+/// Converts a duration into the unit that ends the key's name. Returns `None` for a whole number, and for any other key.
+pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'static str>> {
+    let (_, unit_ms, too_fine) = KEY_UNITS.iter().find(|(suffix, ..)| key.ends_with(suffix))?;
+    let digits = value.trim().trim_start_matches(['-', '+']);
+    // An unset variable is reported elsewhere.
+    if digits.bytes().all(|byte| byte.is_ascii_digit()) || value.contains("${") {
+        return None;
+    }
+    let unit = Duration::from_millis(*unit_ms).as_nanos();
+    Some(match parse(value).map(|duration| duration.as_nanos()) {
+        Ok(nanoseconds) if nanoseconds.is_multiple_of(unit) => Ok((nanoseconds / unit).to_string()),
+        Ok(_) => Err(too_fine),
+        Err(EXPECTED) => Err(
+            "expected a whole number, or a duration with a unit (ms, s, m, h, d or w), such as 30s or 7d; a setting that can be unlimited takes -1",
+        ),
+        Err(reason) => Err(reason),
+    })
+}
+
+/// The reason why a valid duration may not mean what its author meant. A retention of minutes in place of months loses data.
+pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
+    let number = value.trim().strip_suffix('m')?.trim_end().parse::<u32>().ok()?;
+    (key.contains("retention.") && !key.contains("check") && !key.ends_with(".minutes") && number <= 120)
+        .then_some("m stands for minutes; write min for minutes, and days such as 180d for months")
 }

@@ -162,6 +162,13 @@ fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     // The reason quotes a number that does not fit.
     let quotes_number = reason.as_bytes().windows(5).any(|digits| digits.iter().all(u8::is_ascii_digit));
     let reason = if quotes_number { "the number is too large; put it in quotes" } else { reason };
+    let reason = match reason {
+        _ if reason.starts_with("invalid float") => "a value that is not a number must be in quotes",
+        _ if reason.starts_with("missing escaped value") => {
+            "a backslash starts an escape inside double quotes; put the value in single quotes"
+        }
+        _ => reason,
+    };
     let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return reason.to_owned() };
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
     let (line, column) = (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1);

@@ -14,6 +14,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use pillion_broker::BrokerConfig;
 use pillion_cdc::TopicCreation;
 pub(super) use pillion_cdc::internal::DEFAULT_BOOTSTRAP;
+use pillion_cdc::internal::subscription::subscription_settings;
 use pillion_cdc::internal::{capture_settings, connector_settings, is_mask};
 use pillion_settings::Description;
 
@@ -155,6 +156,12 @@ pub(crate) fn find(key: &str) -> Option<(&'static str, Part)> {
     listed.or_else(open_ended).or_else(|| listeners::base(key).map(|_| (kept(key), Part::Broker)))
 }
 
+/// The declaration of a top-level key, or of one in a subscription's section.
+pub(super) fn description(key: &str) -> Option<&'static Description> {
+    let declared = KEYS.iter().find(|known| known.name == key).map(|known| known.description);
+    declared.or_else(|| subscription_settings().find(|known| known.name == key))
+}
+
 /// Whether the value of a key must never be shown.
 pub(super) fn is_secret(key: &str) -> bool {
     BrokerConfig::is_secret_key(key) || KEYS.iter().any(|known| known.name == key && known.is_secret())
@@ -185,6 +192,9 @@ fn kept(text: &str) -> &'static str {
 pub(crate) fn suggestion(key: &str) -> String {
     if key.split('.').next() == Some(TRANSFORMS) {
         return "only a Debezium file can have transforms. For ExtractNewRecordState, set flatten=true".to_owned();
+    }
+    if subscription_settings().any(|known| known.name == key) {
+        return format!("{key} is a subscription's setting, so move it into a section [subscription.NAME]");
     }
     nearest(&key.to_ascii_lowercase(), KEYS.iter().map(|known| known.name.to_owned()))
 }

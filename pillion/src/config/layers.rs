@@ -20,7 +20,10 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties;
 use super::redaction::{self, Secrets};
-use super::{connectors, defaults, security, subscriptions, values};
+use super::{connectors, defaults, duration, lists, security, subscriptions, values};
+
+/// The first value of the line `defaults` under which a doubtful value is refused.
+const STRICT_DEFAULTS: &str = "0.5";
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,12 +108,15 @@ pub(crate) struct Layers {
     templates: BTreeMap<String, String>,
     /// The problems with values that cannot be used, by section and key. A later value removes its problem.
     unusable: BTreeMap<(Option<String>, &'static str), String>,
+    /// The values that earlier releases accept, but that probably do not mean what their author meant, by their whole key.
+    /// They are refused from [`STRICT_DEFAULTS`] on, and otherwise get a warning.
+    doubts: BTreeMap<String, String>,
 }
 
 impl Layers {
     /// Adds a file: TOML, Kafka's properties, or a Debezium connector's JSON or properties. In TOML, dotted keys and
     /// tables come to the same: `num.partitions = 3`, or `partitions = 3` under `[num]`; an array stands for its elements
-    /// with commas between. Its keys replace those of earlier files.
+    /// with the key's separator between. Its keys replace those of earlier files.
     pub(crate) fn add_file(&mut self, path: &Path) {
         let (format, text) = match file::read(path) {
             Ok(read) => read,
@@ -181,11 +187,11 @@ impl Layers {
                     }
                     self.add_table(&key, table, origin);
                 }
-                value => match plain_text(value) {
-                    Some(text) => self.add_expanded(key, text, origin),
-                    None => {
+                value => match text_of(&key, value) {
+                    Ok(text) => self.add_expanded(key, text, origin),
+                    Err(reason) => {
                         let key = redaction::key_name(&key, "-", &self.file_text);
-                        self.problems.push(format!("{key} ({origin}): expected text, a number, true or false"));
+                        self.problems.push(format!("{key} ({origin}): {reason}"));
                     }
                 },
             }
@@ -291,7 +297,16 @@ impl Layers {
         }
     }
 
+    fn note_doubt(&mut self, key: &str, value: &str, origin: &Origin) {
+        self.doubts.remove(key);
+        let Some(own) = own_key(key) else { return };
+        if let Some(reason) = lists::doubt(own, value).or_else(|| duration::doubt(own, value)) {
+            self.doubts.insert(key.to_owned(), format!("{} ({origin}): {reason}", redaction::without_salt(key)));
+        }
+    }
+
     fn add(&mut self, key: &str, value: String, origin: Origin) {
+        self.note_doubt(key, &value, &origin);
         let reason = match (named::split(key), keys::find(key)) {
             (Some((name, own)), _) => match named::find(name, own) {
                 Ok(own) => return self.add_named(name.to_owned(), own, value, origin),
@@ -371,6 +386,12 @@ impl Layers {
         self.report_unset();
         let (said, warning) = self.assigned();
         self.warnings.extend(self.converter_warnings());
+        let doubts = std::mem::take(&mut self.doubts).into_values();
+        if self.has_defaults_of(STRICT_DEFAULTS) {
+            self.problems.extend(doubts)
+        } else {
+            self.warnings.extend(doubts)
+        }
         self.problems.extend(self.unusable.into_values());
         self.problems.extend(defaults::problem(&said));
         self.warnings.extend(warning);
@@ -401,20 +422,28 @@ fn is_never_quoted(key: &str) -> bool {
     key == keys::POSTGRES_URL || keys::is_secret(key)
 }
 
-/// The text of a value that is not a table; `None` for dates and nested arrays.
-fn plain_text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Integer(number) => Some(number.to_string()),
-        Value::Float(number) => Some(number.to_string()),
-        Value::Boolean(switch) => Some(switch.to_string()),
-        Value::Array(elements) => {
-            let is_nested = elements.iter().any(|element| matches!(element, Value::Array(_) | Value::Table(_)));
-            let texts = elements.iter().map(plain_text).collect::<Option<Vec<_>>>()?;
-            (!is_nested).then(|| texts.join(","))
-        }
-        Value::Datetime(_) | Value::Table(_) => None,
+/// A known key without its section.
+fn own_key(key: &str) -> Option<&'static str> {
+    match (named::split(key), subscriptions::find(key)) {
+        (Some((_, own)), _) => keys::find(own).map(|(own, _)| own),
+        (None, Some(found)) => found.ok().map(|(_, own)| own),
+        (None, None) => keys::find(key).map(|(own, _)| own),
     }
+}
+
+/// The text of a value that is not a table.
+fn text_of(key: &str, value: &Value) -> Result<String, &'static str> {
+    let scalar = |value: &Value| match value {
+        Value::String(text) => Ok(text.clone()),
+        Value::Integer(number) => Ok(number.to_string()),
+        Value::Float(number) => Ok(number.to_string()),
+        Value::Boolean(switch) => Ok(switch.to_string()),
+        Value::Array(_) | Value::Datetime(_) | Value::Table(_) => Err("expected text, a number, true or false"),
+    };
+    let Value::Array(elements) = value else { return scalar(value) };
+    let entries = elements.iter().map(scalar).collect::<Result<Vec<_>, _>>()?;
+    // An unknown key is reported as such.
+    own_key(key).map_or_else(|| Ok(entries.join(",")), |own| lists::joined(own, &entries))
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! A line is `[scope, key, {outcome: [value, …]}]`. The outcome is the value as it is shown, or `error:` and the
 //! messages. To record a new key, add a line with any outcome, and copy the line that the failing test prints.
 
+mod forms;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Spellings of values that every source may use: booleans in any letter case, durations with a unit,
+//! Spellings of values that every source may use: booleans in any letter case, durations with a unit, lists,
 //! brokers without a port, and paths that start with `~`.
 
 use std::path::{Path, PathBuf};
@@ -28,6 +28,7 @@ pub(super) fn check_single_line(value: &str) -> Result<(), &'static str> {
 /// The reason why the value cannot be used; it does not repeat the value.
 pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static str> {
     check_single_line(&value)?;
+    let value = super::lists::normalized(key, value);
     let known = keys::all().iter().find(|known| known.name == key);
     let is_boolean = known.is_some_and(|known| known.kind == Kind::Boolean);
     let is_choice = known.is_some_and(|known| {
@@ -44,7 +45,8 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
             Ok(word.map_or(value, str::to_owned))
         }
         _ if is_choice => Ok(value.trim().to_owned()),
-        _ if let Some(number) = super::in_unit_of(key, &value) => Ok(number),
+        _ if let Some(number) = super::in_unit_of(key, &value) => number,
+        super::defaults::KEY => Ok(super::defaults::normalized(&value)),
         _ if (is_path || key == keys::BACKUP_URL) && value.contains(" # ") && !Path::new(&value).exists() => {
             Err("the comment would become part of the path; put it on a line of its own")
         }

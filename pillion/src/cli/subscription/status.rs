@@ -149,7 +149,7 @@ impl Inspection {
                     findings.push((
                         "topics",
                         Verdict::Warning,
-                        "no topic matches yet, which is normal before the first event; otherwise check topics.pattern and the ACLs".to_owned(),
+                        "no topic matches. If events have been published, check topics.pattern and the ACLs".to_owned(),
                     ));
                 }
                 let missing = |topic| ("topics", Verdict::Warning, format!("{topic} does not exist"));

@@ -39,3 +39,25 @@ async fn commands_use_the_databases_of_pillion_dev_only_while_it_runs() -> Resul
     assert!(command("subscription failing shop").fail().await?.contains("SHOP_DATABASE_URL is not set"));
     Ok(())
 }
+
+#[tokio::test]
+async fn run_and_its_check_read_a_file_whose_defaults_line_is_missing_or_misspelled() -> Result<()> {
+    let project = Project::in_one_file("").await?;
+    let command = |line: &str| project.in_folder("relay", line);
+    project.edit("pillion.toml", "\ndefaults =", "\ndefault =")?;
+    for line in ["config check", "run"] {
+        let (code, output, errors) = command(line).output().await?;
+        assert!(code == 1 && (output + &errors).contains("did you mean defaults?"), "{line}: {errors}");
+    }
+
+    project.edit("pillion.toml", "\ndefault =", "\n# defaults =")?;
+    assert!(command("config check").succeed().await?.contains("other commands need --config pillion.toml"));
+    let running = command("run").start().await?;
+    project.send(1..=1).await?;
+    project.until_received(&running, 1).await?;
+    assert!(command("doctor --config pillion.toml").output().await?.1.contains("failOnDataLoss=false"));
+
+    let output = command("config check --postgres postgresql://other@localhost/other").succeed().await?;
+    assert!(output.contains("pillion.toml was not read") && !output.contains("valid"), "{output}");
+    Ok(())
+}

@@ -34,7 +34,7 @@ fn an_error_names_the_cause_and_no_secret() {
         ("sasl.jaas.config = 'hunter2'", "sasl.jaas.config"),
         ("'bootstrap.servers' = 'b'", "set twice"),
         ("[profiles.b]\nbootstrap.servers = 'me:hunter2@host'", "cannot have a user"),
-        ("[profiles.b]\nbootstrap.servers = 'a:1;b:2'", "separated by commas"),
+        ("[profiles.b]\nbootstrap.servers = 'a:1/b:2'", "separated by commas"),
         ("[profiles.b]", "has no bootstrap.servers"),
         ("[hunter2]", "expected only"),
     ] {

@@ -1,0 +1,137 @@
+//! Lists as people type them: as arrays, on several lines, or with another separator.
+
+use pillion_settings::Kind;
+use toml::Value;
+
+use super::keys::{self, BOOTSTRAP_SERVERS, LOG_LEVEL};
+
+const KEY_COLUMNS: &str = "message.key.columns";
+const SUPER_USERS: &str = "super.users";
+const TOPICS_PATTERN: &str = "topics.pattern";
+const TOKEN_COMMAND: &str = "sasl.oauthbearer.token.command";
+
+/// The lists that are declared as text, each with its separator.
+const TEXT_LISTS: [(&str, &str); 12] = [
+    ("database.hostname", ","),
+    ("database.port", ","),
+    (keys::PROTOCOL_MAP, ","),
+    (LOG_LEVEL, ","),
+    (KEY_COLUMNS, ";"),
+    ("sasl.oauthbearer.extensions", ","),
+    ("sasl.oauthbearer.scope", " "),
+    (TOKEN_COMMAND, " "),
+    ("sasl.scram.users", ","),
+    ("ssl.principal.mapping.rules", ","),
+    (SUPER_USERS, ";"),
+    ("ui.allowed.hosts", ","),
+];
+
+/// The text between the entries of a key's list; `None` for a key that takes one value.
+fn separator(key: &str) -> Option<&'static str> {
+    let name = keys::listeners::base(key).unwrap_or(key);
+    let listed = TEXT_LISTS.iter().find(|(known, _)| *known == name).map(|(_, separator)| *separator);
+    let is_list = match keys::description(name) {
+        Some(description) => description.kind == Kind::List,
+        None => is_pattern_list(name) || name.ends_with(".cleanup.policy"),
+    };
+    listed.or(is_list.then_some(","))
+}
+
+/// Whether the key's entries are regular expressions for names. A wrong entry of these matches nothing, and causes no error.
+fn is_pattern_list(key: &str) -> bool {
+    let is_of_topics = key.starts_with("topic.creation.") && (key.ends_with(".include") || key.ends_with(".exclude"));
+    is_of_topics
+        || key.ends_with(".list")
+        || key.ends_with(".propagate.source.type")
+        || pillion_cdc::internal::is_mask(key)
+}
+
+/// The value of an array.
+///
+/// # Errors
+/// The reason, if the key takes only one value.
+pub(super) fn joined(key: &str, entries: &[String]) -> Result<String, &'static str> {
+    match (separator(key), entries) {
+        (Some(_), _) if key == TOKEN_COMMAND => {
+            let words = entries.iter().map(|word| format!("'{}'", word.replace('\\', r"\\").replace('\'', r"\'")));
+            // One entry is the whole command line.
+            Ok(if let [line] = entries { line.clone() } else { Vec::from_iter(words).join(" ") })
+        }
+        (Some(separator), _) => Ok(entries.join(separator)),
+        (None, [] | [_]) => Ok(entries.concat()),
+        (None, _) => Err("this setting takes one value, not a list"),
+    }
+}
+
+/// The list with its key's own separator. Any other value is unchanged.
+pub(super) fn normalized(key: &str, value: String) -> String {
+    let Some(separator) = separator(key) else { return value };
+    if let Some(list) = written_array(&value).and_then(|entries| joined(key, &entries).ok()) {
+        return list;
+    }
+    // The entries of the other lists may contain any separator.
+    let others: &[char] = match key {
+        BOOTSTRAP_SERVERS => &['\n', ';', ' '],
+        LOG_LEVEL => &['\n', ';'],
+        KEY_COLUMNS => return with_semicolons_between_tables(&value),
+        _ if is_pattern_list(key) => &['\n', ';'],
+        _ if keys::description(key).is_some_and(|description| description.kind == Kind::List)
+            && !value.starts_with("(?x") =>
+        {
+            &['\n']
+        }
+        _ => &[],
+    };
+    if !value.trim().contains(others) || value.contains(r"\;") || value.contains(" #") {
+        return value;
+    }
+    let entries = value.split(others).map(|entry| entry.trim().trim_matches(',')).filter(|entry| !entry.is_empty());
+    Vec::from_iter(entries).join(separator)
+}
+
+/// The entries of `["a", "b"]` in a variable, a flag or a quoted value.
+fn written_array(value: &str) -> Option<Vec<String>> {
+    let is_array = value.trim_start().strip_prefix('[')?.trim_start().starts_with(['"', '\'']);
+    let Value::Array(entries) = value.trim().parse().ok().filter(|_| is_array && value.len() < 1 << 16)? else {
+        return None;
+    };
+    entries.iter().map(|entry| entry.as_str().map(str::to_owned)).collect()
+}
+
+/// Commas separate a table's columns, but one before `schema.table:` can only start the next table.
+fn with_semicolons_between_tables(value: &str) -> String {
+    let starts_table = |part: &str| {
+        let is_name =
+            |name: &str| name.contains('.') && name.chars().all(|it| it.is_alphanumeric() || "._".contains(it));
+        part.split_once(':').is_some_and(|(table, _)| is_name(table.trim()))
+    };
+    let mut parts = value.trim().split([',', '\n']).filter(|part| !value.contains('\n') || !part.trim().is_empty());
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |list, part| list + if starts_table(part) { ";" } else { "," } + part)
+}
+
+/// The reason why a list that can be parsed probably does not mean what its author meant.
+pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
+    let value = normalized(key, value.to_owned());
+    let entries = || value.split(',').map(str::trim);
+    match key {
+        SUPER_USERS if entries().any(|entry| entry.starts_with("User:") && !value.trim().starts_with(entry)) => {
+            Some("commas do not separate users, because a certificate's subject has them; use semicolons or an array")
+        }
+        LOG_LEVEL
+            if !value.contains('[')
+                && entries().flat_map(|entry| entry.split('=')).any(|part| part.trim().contains(' ')) =>
+        {
+            Some("separate the entries with commas")
+        }
+        TOPICS_PATTERN if entries().any(|entry| entry.starts_with(['"', '\'', '/'])) => {
+            Some("no topic's name has quotes or slashes; write the pattern without them")
+        }
+        _ if key != TOPICS_PATTERN && !is_pattern_list(key) => None,
+        _ if value.contains(r"\\.") => Some("two backslashes match a backslash, and not a dot; write one"),
+        _ if key != TOPICS_PATTERN && key != keys::TABLE_INCLUDE_LIST && entries().any(|entry| entry.contains(' ')) => {
+            Some(r"a space is part of a name; separate the entries with commas, or write \s for the space")
+        }
+        _ => None,
+    }
+}

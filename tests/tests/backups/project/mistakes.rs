@@ -1,0 +1,84 @@
+//! A wrong pattern, a bad deploy and an exposed console, in a new project.
+
+use anyhow::Result;
+use pillion_test_kit::http;
+
+use super::{INSERT, Project, TEN_SLOTS, until_problems};
+
+const PATTERN: &str = r"'outbox\.event\..*'";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pattern_that_selects_no_topic_is_a_problem_until_it_is_corrected() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "ui.stuck.time.ms = '1s'").await?;
+    project.edit("pillion.toml", PATTERN, "'orders'")?;
+    let running = project.run().await?;
+    project.send(1..=1).await?;
+    let is_critical = |list: &str| list.contains("topics-unmatched") && list.contains("critical");
+    assert!(until_problems(&running, is_critical).await?.contains("such as outbox.event.order"));
+    project.stop(running).await?;
+
+    project.edit("pillion.toml", "'orders'", "['outbox.event.order', 'outbox.event.payment']")?;
+    let running = project.run().await?;
+    project.assert_delivered(&running, 1).await?;
+    until_problems(&running, |list| !list.contains("topics-unmatched")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_exhaust_the_topics_become_dead_letters_and_later_events_arrive() -> Result<()> {
+    for (limit, cause) in [
+        ("max.partitions = 40", "exceed max.partitions=40"),
+        ("max.routed.partitions = 10", "max.routed.partitions is 10"),
+    ] {
+        let project = Project::new(TEN_SLOTS, limit).await?;
+        let running = project.run().await?;
+        project.send(1..=1).await?;
+        project.execute(&format!("{INSERT} SELECT n, 'order', 'Placed', '0' FROM generate_series(1, 60) n")).await?;
+        project.send(2..=2).await?;
+        project.until_received(&running, 2).await?;
+
+        let topics = project.command("topic list").succeed().await?.matches("outbox.event.").count();
+        let letters = project.command("consume outbox.dead-letter --exit-at-end").succeed().await?;
+        assert_eq!(topics - 1 + letters.matches(cause).count(), 60, "{limit}: {letters}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_cluster_fails_the_connector_instead_of_skipping_events() -> Result<()> {
+    let project =
+        Project::new(TEN_SLOTS, "on.error = 'skip'\noutbox.retention.ms = -1\nmax.routed.partitions = 0").await?;
+    let running = project.run().await?;
+    project.send(1..=1).await?;
+    until_problems(&running, |list| list.contains("connector-failed") && list.contains("max.routed.partitions"))
+        .await
+        .map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dead_letter_of_a_large_event_names_the_limit_of_subscriptions_too() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run().await?;
+    project.execute(&format!("{INSERT} VALUES ('order', 'k', 'Placed', to_jsonb(repeat('x', 2200000)))")).await?;
+    project.send(1..=1).await?;
+    project.until_received(&running, 1).await?;
+    let letters = project.command("dead-letter list --json").succeed().await?;
+    assert!(letters.contains("max.message.bytes") && letters.contains("max.record.bytes"), "{letters:.2000}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_projects_console_refuses_unlisted_host_names_beyond_loopback() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let port = project._ports[1].address().port();
+    for (defaults, status) in [("0.5", 403), ("0.4", 200)] {
+        // Pillion treats the mapped form of the loopback address as a public one.
+        let settings = [format!("defaults={defaults}"), format!("ui.listen=[::ffff:127.0.0.1]:{port}")];
+        let running = project.command("run").set(settings).start().await?;
+        for (host, status) in [("host: foreign.test", status), ("host: localhost", 200), ("host: 10.0.0.7", 200)] {
+            let response = http::send(&format!("127.0.0.1:{port}"), "GET", "/api/overview", &[host], "").await?;
+            assert_eq!(response.status, status, "{host} with {defaults}");
+        }
+        project.stop(running).await?;
+    }
+    Ok(())
+}
