@@ -211,9 +211,9 @@ capture-migrations: test-needs ## Check that a copy of captured tables survives 
 		$(cargo-debug) test --test end_to_end -- --nocapture migrations::
 
 ##@ Tests with Kafka, Debezium and their clients
-.PHONY: suites differential rebalances kafka-files mirror outgrow cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover schema-registry
+.PHONY: suites differential rebalances kafka-files mirror outgrow cdc-on-kafka from-debezium outbox-differential capture-differential capture-takeover jdbc-sink streams-handover schema-registry
 
-suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
+suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; VIEW=1 turns on the committed view, REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
 	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(build-debug)
 	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)
 
@@ -263,6 +263,14 @@ capture-differential: ## Run the same SQL through Debezium and pillion, and comp
 capture-takeover: ## Take over the file and slot of a Debezium connector that captures tables, under load
 	@test -n "$(PILLION)" || $(build-debug)
 	python3 tests/capture/takeover.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+jdbc-sink: ## Copy captured tables with Debezium's JDBC sink through truncates, a migration and kills, and compare them; PILLION=program
+	@test -n "$(PILLION)" || $(build-debug)
+	python3 -B tests/capture/jdbc_sink.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+streams-handover: ## Move the tasks of an exactly-once Kafka Streams application during open transactions; PILLION=program
+	@test -n "$(PILLION)" || $(build-debug)
+	python3 -B tests/suites/streams_handover.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 schema-registry: ## Capture a table in Avro through Apicurio Registry, and read it with Confluent's Python client
 	@test -n "$(PILLION)" || $(build-debug)

@@ -14,6 +14,7 @@ from outbox_check import check_outbox
 from programs import ConsoleTools, Kcat, Program
 from restore_check import check_restore
 from transaction_check import TransactionCheck
+from undecided_check import undecided_checks
 
 # What a program cannot do, or not say.
 LACKING = {
@@ -66,6 +67,11 @@ def report(name, version, checks, note=""):
 def main():
     bootstrap, *commands = sys.argv[1:]
     programs = {name: made(name, words) for name, *words in (each.split("\t") for each in commands)}
+    if bootstrap == "undecided":
+        with undecided_checks(programs) as found:
+            what = "starts during a long transaction"
+            verdicts = [report(name, programs[name].version(), [(what, check)]) for name, check in found.items()]
+        sys.exit(0 if all(verdicts) else 1)
     verdicts = []
     for name, program in programs.items():
         note = f" (no transactions: {program.no_transactions})" if program.is_ours and program.no_transactions else ""

@@ -18,7 +18,8 @@ class Member:
         self.failure = None
         self.errors = tempfile.TemporaryFile("w+")
         # A group of its own: whatever starts the client gets the signal too.
-        self.process = subprocess.Popen(program.member(bootstrap, topic, group), stdout=subprocess.PIPE,
+        command = program.member(bootstrap, topic, group, "FROM_LATEST" in (environment or {}))
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE,
                                         stderr=self.errors, text=True, start_new_session=True,
                                         env={**os.environ, **(environment or {})})
         self.reader = threading.Thread(target=self.read)

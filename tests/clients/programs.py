@@ -44,7 +44,7 @@ class Program:
         """The record as it sends it: of headers with one name perhaps only the last."""
         return record if self.repeats_headers else Record(record.key, record.value, tuple(dict(record.headers).items()))
 
-    def member(self, bootstrap, topic, group):
+    def member(self, bootstrap, topic, group, from_latest=False):
         """The command line of a consumer in a group, which goes on until SIGTERM."""
         return [*self.command, "consume", bootstrap, topic, group]
 
@@ -94,11 +94,11 @@ class ConsoleTools:
                       "--reader-property", "parse.key=true", "--reader-property", "parse.headers=true"),
             "".join(lines))
 
-    def member(self, bootstrap, topic, group):
+    def member(self, bootstrap, topic, group, from_latest=False):
         shown = [f"print.{what}=true" for what in ("partition", "offset", "headers", "key")]
         properties = [word for each in shown for word in ("--formatter-property", each)]
         return self.tool("consumer.ConsoleConsumer", "--bootstrap-server", bootstrap, "--topic", topic,
-                         "--group", group, "--from-beginning", *properties)
+                         "--group", group, *([] if from_latest else ["--from-beginning"]), *properties)
 
     def event(self, line):
         partition, offset, headers, key, value = line.split("\t")
@@ -132,10 +132,10 @@ class Kcat:
             headers = [word for key, value in each.headers for word in ("-H", f"{key}={value}")]
             run(["kcat", "-b", bootstrap, "-P", "-t", topic, "-k", each.key, *headers], each.value)
 
-    def member(self, bootstrap, topic, group):
+    def member(self, bootstrap, topic, group, from_latest=False):
         # Without -E, kcat exits when the broker is down.
         return ["kcat", "-b", bootstrap, "-E", "-u", "-q", "-f", "%p\t%o\t%k\t%s\t%h\n",
-                "-X", "auto.offset.reset=earliest", "-G", group, topic]
+                "-X", f"auto.offset.reset={'latest' if from_latest else 'earliest'}", "-G", group, topic]
 
     def event(self, line):
         return "record", consumed(*line.split("\t"))

@@ -9,6 +9,7 @@
 #   PILLION=PROGRAM tests/clients/run.sh restore kafkajs    these outlive the lost volume of a broker that it starts
 #   PILLION=PROGRAM tests/clients/run.sh outbox kafka-go    these read a new project's outbox topic through kills; needs
 #                                                           PostgreSQL, kcat and Maven
+#   PILLION=PROGRAM tests/clients/run.sh undecided sarama   these start while a transaction is open in the committed view
 #   tests/clients/run.sh list                               their names
 #   tests/peers/with.sh kafka -- tests/clients/run.sh HOST:PORT kafka-tools
 #       Kafka's own command-line tools, by a command that runs a class out of Kafka's jars

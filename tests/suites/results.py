@@ -25,6 +25,16 @@ These are the suites of [RESULTS.md](RESULTS.md), bootstrapped from a follower o
 so the tests that assume a single broker fail here.
 """
 
+VIEW_HEAD = """# Client libraries' test suites with the committed view
+
+These are suites of [RESULTS.md](RESULTS.md) on a broker with `transaction.visibility=committed`, as a project has it.
+`make suites VIEW=1 ONLY="librdkafka franz-go streams"` runs them and rewrites this file. The tests that expect to see markers,
+aborted records or undecided records fail here.
+"""
+
+# Each variant's file and its start. The variant is also the prefix of its lines in causes.tsv.
+VARIANTS = {"": ("RESULTS.md", HEAD), "replicas": ("REPLICA-SET.md", REPLICA_SET_HEAD), "view": ("COMMITTED-VIEW.md", VIEW_HEAD)}
+
 COLUMNS = """
 | suite | description | broker tests | pass on Kafka | pass here | run |
 |---|---|---|---|---|---|
@@ -58,12 +68,13 @@ class Row:
 
 
 class Results:
-    def __init__(self, folder, order, on_replica_set):
-        self.path = folder / ("REPLICA-SET.md" if on_replica_set else "RESULTS.md")
-        self.head = (REPLICA_SET_HEAD if on_replica_set else HEAD) + COLUMNS
+    def __init__(self, folder, order, variant):
+        name, head = VARIANTS[variant]
+        self.path = folder / name
+        self.head = head + COLUMNS
         self.order = order
         lines = [line for line in (folder / "causes.tsv").read_text().splitlines() if line and not line.startswith("#")]
-        self.causes = [line.removeprefix("replicas:" if on_replica_set else "").split("\t", 1) for line in lines]
+        self.causes = [line.removeprefix(f"{variant}:").split("\t", 1) for line in lines]
         self.rows, self.sections = {}, {}
         self.read()
 

@@ -5,7 +5,8 @@
     python3 tests/suites/run.py PILLION NAME/TEST...      single tests, also with --kafka; rewrites nothing
 
 With REPLICAS=1, each suite bootstraps from a follower of a replica set of three, and REPLICA-SET.md is rewritten
-instead. That needs PostgreSQL's initdb, postgres and psql.
+instead. That needs PostgreSQL's initdb, postgres and psql. With VIEW=1, the broker has the committed view, and
+COMMITTED-VIEW.md is rewritten.
 
 suite.sh fetches and runs the suites. baseline/NAME.txt holds the results on Apache Kafka.
 
@@ -37,11 +38,13 @@ SUITE = HERE / "suite.sh"
 DIRECTORY = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target")).resolve() / "suites"
 ON_KAFKA = "--kafka"
 REPLICAS = os.environ.get("REPLICAS", "") not in ("", "0", "no", "false")
+VIEW = os.environ.get("VIEW", "") not in ("", "0", "no", "false")
 os.environ["SUITE_BROKERS"] = "3" if REPLICAS else "1"
 # What all suites want; many have members whose sessions are shorter than Kafka's least.
 EVERYWHERE = {"num.partitions": "4", "auto.create.topics.enable": "true", "node.id": "0",
               "group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0",
-              **AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+              **AUTHORIZER, "allow.everyone.if.no.acl.found": "true",
+              **({"transaction.visibility": "committed"} if VIEW else {})}
 # Suite → (address, settings besides). Port 9092 where a suite knows no other.
 SUITES = {
     "kafka-python": ({}, {}),
@@ -164,12 +167,14 @@ def main():
     program = sys.argv[1]
     if REPLICAS and program == ON_KAFKA:
         raise SystemExit("REPLICAS=1 starts pillion's replica set, so it cannot be combined with ON_KAFKA=1")
+    if VIEW and (REPLICAS or program == ON_KAFKA):
+        raise SystemExit("VIEW=1 starts one node of pillion, so it cannot be combined with REPLICAS=1 or ON_KAFKA=1")
     wanted = [argument.partition("/")[::2] for argument in sys.argv[2:] or SUITES]
     if unknown := {name for name, _ in wanted} - set(SUITES):
         raise SystemExit(f"there is no suite {', '.join(sorted(unknown))}; there are {', '.join(SUITES)}")
     for name in dict(wanted):
         subprocess.run([SUITE, "install", name], check=True)
-    results = Results(HERE, list(SUITES), REPLICAS)
+    results = Results(HERE, list(SUITES), "replicas" if REPLICAS else "view" if VIEW else "")
     problems = []
     for name, test in wanted:
         if test:

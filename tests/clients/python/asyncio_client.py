@@ -59,7 +59,7 @@ class Assignment(ConsumerRebalanceListener):
 
 def member(bootstrap, topic, group):
     isolation = {} if program.DEFAULT_ISOLATION else {"isolation_level": "read_committed"}
-    consumer = AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest",
+    consumer = AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=group, auto_offset_reset=program.OFFSET_RESET,
                                 enable_auto_commit=False, heartbeat_interval_ms=1000, **isolation)
     consumer.subscribe([topic], listener=Assignment())
     return consumer

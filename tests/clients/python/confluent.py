@@ -64,7 +64,7 @@ def member(bootstrap, topic, group):
     consumer = Consumer({
         "bootstrap.servers": bootstrap,
         "group.id": group,
-        "auto.offset.reset": "earliest",
+        "auto.offset.reset": program.OFFSET_RESET,
         "enable.auto.commit": False,
         **({} if program.DEFAULT_ISOLATION else {"isolation.level": "read_committed"}),
         "partition.assignment.strategy": "range",

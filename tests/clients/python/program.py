@@ -4,6 +4,7 @@ import os
 import sys
 
 DEFAULT_ISOLATION = "DEFAULT_ISOLATION" in os.environ
+OFFSET_RESET = "latest" if "FROM_LATEST" in os.environ else "earliest"
 
 
 def record(name, number):

@@ -140,6 +140,9 @@ func reading(bootstrap, topic, group string) []kgo.Opt {
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.Balancers(kgo.RangeBalancer()),
 	}
+	if program.FromLatest {
+		options = append(options, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	}
 	if !program.DefaultIsolation {
 		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	}

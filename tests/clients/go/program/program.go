@@ -22,6 +22,9 @@ import (
 	"syscall"
 )
 
+// FromLatest is true if a new group must start at the end of its topic.
+var FromLatest = os.Getenv("FROM_LATEST") != ""
+
 // DefaultIsolation is true if a consumer must leave its isolation level unset.
 var DefaultIsolation = os.Getenv("DEFAULT_ISOLATION") != ""
 

@@ -27,6 +27,9 @@ func settings() *sarama.Config {
 	config.Net.MaxOpenRequests = 1
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Offsets.AutoCommit.Enable = false
+	if program.FromLatest {
+		config.Consumer.Offsets.Initial = sarama.OffsetNewest
+	}
 	if !program.DefaultIsolation {
 		config.Consumer.IsolationLevel = sarama.ReadCommitted
 	}

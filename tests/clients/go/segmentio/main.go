@@ -52,6 +52,9 @@ func consume(ctx context.Context, bootstrap, topic, group string) error {
 		Brokers: []string{bootstrap}, GroupID: group, Topic: topic, StartOffset: kafka.FirstOffset,
 		MaxWait: 200 * time.Millisecond, HeartbeatInterval: time.Second,
 	}
+	if program.FromLatest {
+		config.StartOffset = kafka.LastOffset
+	}
 	if !program.DefaultIsolation {
 		config.IsolationLevel = kafka.ReadCommitted
 	}

@@ -17,7 +17,7 @@ run({
   sending: what => what,
   consumer: (kafka, groupId, topic, assigned) => kafka.consumer({
     kafkaJS: {
-      groupId, fromBeginning: true, autoCommit: false, heartbeatInterval: 1000,
+      groupId, fromBeginning: !process.env.FROM_LATEST, autoCommit: false, heartbeatInterval: 1000,
       partitionAssigners: [KafkaJS.PartitionAssigners.range],
     },
     rebalance_cb(error, partitions) {

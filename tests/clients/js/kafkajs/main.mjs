@@ -19,7 +19,7 @@ run({
     consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => assigned(payload.memberAssignment[topic] ?? []))
     return consumer
   },
-  subscribe: (consumer, topic) => consumer.subscribe({ topic, fromBeginning: true }),
+  subscribe: (consumer, topic) => consumer.subscribe({ topic, fromBeginning: !process.env.FROM_LATEST }),
   // consumer.commitOffsets would stop a member that has lost its session, instead of letting it rejoin.
   commitsInBatch: true,
   running: what => ({ ...what, autoCommit: false }),

@@ -38,7 +38,8 @@ function reading(consumer, topic) {
   return consumer.consume({
     topics: [topic], autocommit: false, maxWaitTime: 200,
     ...(!process.env.DEFAULT_ISOLATION && { isolationLevel: FetchIsolationLevels.READ_COMMITTED }),
-    mode: MessagesStreamModes.COMMITTED, fallbackMode: MessagesStreamFallbackModes.EARLIEST,
+    mode: MessagesStreamModes.COMMITTED,
+    fallbackMode: process.env.FROM_LATEST ? MessagesStreamFallbackModes.LATEST : MessagesStreamFallbackModes.EARLIEST,
   })
 }
 

@@ -113,7 +113,7 @@ public final class Client {
         Map<String, Object> config = new HashMap<>(Map.of(
                 "bootstrap.servers", bootstrap,
                 "group.id", group,
-                "auto.offset.reset", "earliest",
+                "auto.offset.reset", System.getenv("FROM_LATEST") == null ? "earliest" : "latest",
                 "enable.auto.commit", false,
                 "heartbeat.interval.ms", 1000,
                 "partition.assignment.strategy", RangeAssignor.class.getName()));

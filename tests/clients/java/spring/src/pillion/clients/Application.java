@@ -68,7 +68,7 @@ public class Application {
         if (System.getenv("DEFAULT_ISOLATION") == null) {
             all.put("spring.kafka.consumer.isolation-level", "read_committed");
         }
-        all.put("spring.kafka.consumer.auto-offset-reset", "earliest");
+        all.put("spring.kafka.consumer.auto-offset-reset", System.getenv("FROM_LATEST") == null ? "earliest" : "latest");
         all.put("spring.kafka.consumer.heartbeat-interval", "1s");
         all.put("spring.kafka.listener.type", "batch");
         var application = new SpringApplication(Application.class);
