@@ -8,6 +8,7 @@ mod declared_topics;
 mod deletion;
 pub(crate) mod group_offsets;
 mod internal_topics;
+pub(crate) mod offset_retries;
 pub(crate) mod rejoining;
 mod replica;
 mod share_upkeep;
@@ -44,6 +45,7 @@ pub(crate) use admission::{TopicAdmission, TopicRefusal};
 use cluster::ClusterHandle;
 use conditional_commits::ConditionalCommits;
 use deletion::{Leftovers, StaleCheckpoints};
+use offset_retries::OffsetRetries;
 use rejoining::Rejoining;
 
 /// The broker, as handlers see it.
@@ -66,6 +68,7 @@ pub(crate) struct BrokerState {
     pub(crate) groups: Arc<GroupCoordinator>,
     /// `None` unless this start follows a restore.
     pub(crate) rejoining: Option<Arc<Rejoining>>,
+    pub(crate) offset_retries: OffsetRetries,
     /// Share groups' progress in each partition.
     pub(crate) shares: ShareCoordinator,
     /// The settings of single groups.
@@ -191,6 +194,7 @@ impl BrokerState {
         let ignores_case = matches!(partitions.disk().length_of(&config.data_directory.join(".LOCK")), Ok(Some(_)));
         Self {
             ignores_case,
+            offset_retries: OffsetRetries::default(),
             rejoining: config.follows_restore.then(|| Rejoining::new(std::time::Instant::now()).into()),
             authentication: Authentication::new(limits.credential_bytes),
             config,

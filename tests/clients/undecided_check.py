@@ -13,7 +13,7 @@ from programs import run
 from waiting import expect, wait_for
 
 TOPIC = "undecided"
-# The broker waits for eight seconds, so each client gets several errors before the commit.
+# The broker waits for at most eight seconds, so each client gets several errors before the commit.
 OPEN_S = 50
 VIEW = {"transaction.visibility": "committed", "num.partitions": 1, "ui.listen": "none"}
 

@@ -79,7 +79,11 @@ fn list(call: &Call, request: &ListOffsetsRequest, arrival: &Arrival) -> ListOff
                     let (mut found, mut epoch) = match arrival.awaited_end(held) {
                         Some(end) => {
                             let is_decided = arrival.is_partition_decided(held, broker);
-                            find_after_wait(held, partition.timestamp, end, is_decided)?.ok_or(unavailable(version))?
+                            let Some(found) = find_after_wait(held, partition.timestamp, end, is_decided)? else {
+                                arrival.note_failure(held, broker);
+                                return Err(unavailable(version));
+                            };
+                            found
                         }
                         None => {
                             find(held, partition.timestamp, isolation, call.has_view() && !held.is_exempt_from_view())?

@@ -155,6 +155,25 @@ fn the_uncommitted_end_awaits_the_outcome_and_omits_later_records() {
 }
 
 #[test]
+fn a_retried_lookup_succeeds_although_transactions_overlap() {
+    let broker = TestBroker::fresh(&VIEW);
+    let mut client = with_topic(&broker, &LASTING);
+    let earlier = begin(&mut client, &["earlier"]);
+    let (mut retrying, request) = (broker.client(), lookup("v", -1, 20));
+    assert_eq!(offset_in(retrying.call(&request, 11)), Err(ErrorCode::OffsetNotAvailable));
+
+    let later = producer::init(&mut client, "later", 5);
+    let mut write = producer::write_request("v", 0, keyed_batch(later));
+    write.transactional_id = Some("later".to_owned());
+    assert_eq!(crate::support::produce_with(&mut client, &write, 12).error_code, 0);
+    producer::end(&mut client, earlier, true, 5);
+    eventually("the retry", || offset_in(retrying.call(&request, 11)) == Ok(1));
+    for client in [&mut retrying, &mut client] {
+        assert_eq!(offset_in(client.call(&request, 11)), Err(ErrorCode::OffsetNotAvailable), "a new lookup");
+    }
+}
+
+#[test]
 fn only_a_changelog_of_kafka_streams_is_read_as_on_kafka() {
     let broker = TestBroker::fresh(&VIEW);
     let mut client = producer::coordinator(&broker);

@@ -3,7 +3,7 @@
 //! A client asks for the `read_uncommitted` end to learn of every record that may still be committed. Kafka Connect and Kafka
 //! Streams restore their state up to that end. The view cannot count undecided records, because no consumer could reach them
 //! after an abort. The request therefore waits for the transactions that were open at its arrival, and fails with a retriable
-//! error if they take too long.
+//! error if they take too long. [Its retry](crate::state::offset_retries) waits for the same transactions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,9 +21,12 @@ use crate::api::replica_set::check_leader;
 use crate::partition::{Isolation, Partition};
 use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
+use crate::state::offset_retries::Lookup;
 
 /// The longest wait. It is below the shortest usual timeout of a client's request, which is ten seconds.
 const WAIT_MAX: Duration = Duration::from_secs(8);
+/// The wait of a retry. It is short, because the responses to the connection's other requests queue behind it.
+const RETRY_WAIT: Duration = Duration::from_millis(500);
 /// The pause between two checks doubles from the first of these to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
 /// The first version in which a client chooses its isolation level.
@@ -38,11 +41,19 @@ enum Awaited {
     Recovering,
 }
 
-/// The partitions on which a request may wait, with their high watermarks at its arrival.
+/// A partition on which a request may wait.
+struct AwaitedEnd {
+    partition: Arc<Partition>,
+    lookup: Lookup,
+    /// The high watermark at the arrival of the lookup's first attempt.
+    offset: i64,
+}
+
+/// The state of a request's partitions at its arrival.
 pub(super) struct Arrival {
     awaited: Awaited,
     /// The keys are the partitions' addresses, so a recreated topic has none.
-    ends: HashMap<usize, (Arc<Partition>, i64)>,
+    ends: HashMap<usize, AwaitedEnd>,
     wait: Duration,
 }
 
@@ -65,17 +76,34 @@ impl Arrival {
                 asked.partitions.iter().filter(|lookup| matches!(lookup.timestamp, LATEST | MAX_TIMESTAMP | 0..));
             for partition in lookups.filter_map(|lookup| topic.partition(lookup.partition_index)) {
                 if !partition.is_exempt_from_view() && !partition.is_offline() {
-                    let end = partition.offsets().high_watermark;
-                    arrival.ends.insert(address(partition), (Arc::clone(partition), end));
+                    let lookup = Lookup { peer: call.session.peer, topic: topic.id, partition: partition.index() };
+                    arrival.add(partition, lookup, &call.broker);
                 }
             }
         }
         arrival
     }
 
+    fn add(&mut self, partition: &Arc<Partition>, lookup: Lookup, broker: &BrokerState) {
+        let first_end = broker.offset_retries.take_first_end(&lookup, Instant::now().into_std());
+        let first_end = first_end.filter(|_| self.awaited == Awaited::Open);
+        if first_end.is_some() {
+            self.wait = self.wait.min(RETRY_WAIT);
+        }
+        let offset = first_end.unwrap_or_else(|| partition.offsets().high_watermark);
+        self.ends.insert(address(partition), AwaitedEnd { partition: Arc::clone(partition), lookup, offset });
+    }
+
+    /// Notes that the lookup in `partition` has failed, so that its retry waits for no newer transaction.
+    pub(super) fn note_failure(&self, partition: &Partition, broker: &BrokerState) {
+        if let Some(end) = self.ends.get(&address(partition)).filter(|_| self.awaited == Awaited::Open) {
+            broker.offset_retries.note_failure(end.lookup, end.offset, Instant::now().into_std());
+        }
+    }
+
     /// The partition's high watermark at the arrival, if the request waits for that partition.
     pub(super) fn awaited_end(&self, partition: &Partition) -> Option<i64> {
-        self.ends.get(&address(partition)).map(|(_, end)| *end)
+        self.ends.get(&address(partition)).map(|end| end.offset)
     }
 
     pub(super) fn is_partition_decided(&self, partition: &Partition, broker: &BrokerState) -> bool {
@@ -84,7 +112,7 @@ impl Arrival {
     }
 
     pub(super) fn is_decided(&self, broker: &BrokerState) -> bool {
-        self.ends.values().all(|(partition, _)| self.is_partition_decided(partition, broker))
+        self.ends.values().all(|end| self.is_partition_decided(&end.partition, broker))
     }
 }
 
