@@ -14,7 +14,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "peers"))
 
-from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for  # noqa: E402
+from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
 RECIPE = (HERE.parents[1] / "docs" / "jdbc-sink.md").read_text(encoding="utf-8")
 TABLES = ["products", "single", "spread"]

@@ -42,6 +42,7 @@ pub(crate) use fingerprint::{Fingerprint, Probe, Verdict, hash};
 pub(crate) use history::SelectedColumns;
 pub(crate) use layout::{Layout, Reselect, Table, default_key, describe};
 pub use masks::is_mask;
+pub(crate) use options::TruncatedTopic;
 pub use options::{CaptureOptions, capture_settings};
 pub(crate) use records::{Capture, StaleKey};
 pub(crate) use template::Subject;

@@ -156,6 +156,16 @@ pub(super) enum DeleteHandling {
     RewriteWithTombstone,
 }
 
+/// The topic of a table that has been truncated.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TruncatedTopic {
+    pub(crate) partitions: usize,
+    pub(crate) is_compacted: bool,
+    pub(crate) has_key: bool,
+    /// Whether a resynchronization would publish a delete for every row that the table had.
+    pub(crate) can_delete_all: bool,
+}
+
 impl Default for CaptureOptions {
     fn default() -> CaptureOptions {
         SETTINGS.with_defaults(CaptureOptions {
@@ -346,12 +356,16 @@ impl CaptureOptions {
     /// The number of partitions, from the first, that get a truncate's record. With none, the rows get deletes instead.
     ///
     /// A sink takes each such record for a truncate of the whole table, and reads partitions in any order. The record is
-    /// therefore safe only in the partition that has all of the table's records.
-    pub(crate) fn truncated_partitions(&self, has_key: bool, partitions: usize, is_compacted: bool) -> usize {
-        if self.truncates_every_partition {
-            return partitions;
+    /// therefore safe only in the partition that has all of the table's records. It goes to several only if deletes would
+    /// leave rows in the consumers' copies.
+    pub(crate) fn truncated_partitions(&self, topic: TruncatedTopic) -> usize {
+        match topic {
+            _ if self.truncates_every_partition => topic.partitions,
+            TruncatedTopic { is_compacted: true, .. } => 0,
+            TruncatedTopic { partitions: 1, .. } | TruncatedTopic { has_key: false, .. } => 1,
+            TruncatedTopic { can_delete_all: true, .. } => 0,
+            TruncatedTopic { partitions, .. } => partitions,
         }
-        usize::from(!is_compacted && (partitions == 1 || !has_key))
     }
 
     pub(crate) fn has_transaction_metadata(&self) -> bool {

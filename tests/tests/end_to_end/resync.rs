@@ -45,6 +45,14 @@ impl Setup {
         Ok(running)
     }
 
+    /// Starts a connector that takes no snapshot, and waits for its stream.
+    async fn stream(&self) -> Result<Program> {
+        let running = self.spawn()?;
+        let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
+        wait_for("the stream", || async { Ok(self.client.query(streaming, &[]).await?.pop()) }).await?;
+        Ok(running)
+    }
+
     fn spawn(&self) -> Result<Program> {
         Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init").set(&self.settings).spawn()
     }
@@ -119,12 +127,30 @@ async fn a_requested_truncate_becomes_deletes_wherever_a_sink_could_misread_its_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_truncate_keeps_its_records_and_is_followed_by_the_rows_where_deletes_would_be_incomplete() -> Result<()> {
+    for cause in ["snapshot.mode=no_data", "skipped.operations=d", "retention"] {
+        let settings = Vec::from_iter(["skipped.operations=none", cause].into_iter().filter(|it| it.contains('=')));
+        let setup = Setup::new(ITEMS, &settings).await?;
+        let mut running = if cause.ends_with("no_data") { setup.stream().await? } else { setup.start().await? };
+        if cause == "retention" {
+            setup.broker.cli("topic records delete --before end").arg(TOPIC).succeed().await?;
+        }
+        setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
+        until_logged(&running, if cause == "retention" { "retention has removed records" } else { FRESH }).await?;
+
+        let is_repeat = |value: &Value| value["op"] == "r" && value["after"]["name"] == "b";
+        let repeats = setup.records().await?.iter().filter(|(.., value)| is_repeat(value)).count();
+        assert_eq!((setup.count("t").await?, repeats), (3, 2), "{cause}");
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_has_its_rows_and_its_truncate_in_one_partition() -> Result<()> {
     let table = "CREATE TABLE items (id int); ALTER TABLE items REPLICA IDENTITY FULL";
     let setup = Setup::new(table, &["skipped.operations=none"]).await?;
-    let mut running = setup.spawn()?;
-    let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
-    wait_for("the stream", || async { Ok(setup.client.query(streaming, &[]).await?.pop()) }).await?;
+    let mut running = setup.stream().await?;
     for _ in 0..3 {
         setup.run("TRUNCATE items; INSERT INTO items SELECT generate_series(1, 10)").await?;
     }

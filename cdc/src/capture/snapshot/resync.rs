@@ -54,6 +54,23 @@ impl Snapshotter {
         }
     }
 
+    /// Several partitions get a record of the table's truncate. A sink empties its copy at each of them, and may thereby remove
+    /// newer rows of another partition, so the rows are published again.
+    pub(crate) fn truncated_in_several_partitions(&mut self, oid: u32) {
+        let Some(table) = self.tables.get(&oid).filter(|_| self.options.owes_truncates) else { return };
+        tracing::warn!(
+            table = %table.name,
+            "the truncate is published in every partition, because deletes would miss rows. A sink that is behind can lose newer \
+             rows, until you run `pillion cdc resync {}`. A topic with one partition avoids that",
+            table.name
+        );
+        self.mark_stale(oid, Cause::Truncated);
+        if self.state.stale().contains_key(&oid) {
+            self.add_work(oid, Work::Both);
+            self.mark_stale(oid, Cause::Truncated);
+        }
+    }
+
     /// A change of the table `oid` goes to the topic of `name`, which is no longer its own. The table's topic lacks the
     /// change, and that of the table which has the name now gets a record of another table's row.
     pub(super) fn misdirected(&mut self, name: &TableName, oid: u32) {

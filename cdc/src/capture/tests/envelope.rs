@@ -63,15 +63,19 @@ fn before_has_what_the_replica_identity_has() {
 }
 
 #[test]
-fn a_truncate_has_a_record_only_where_all_rows_share_its_partition() {
+fn a_truncate_has_a_record_where_all_rows_share_its_partition_or_deletes_would_be_incomplete() {
+    let spread =
+        crate::capture::TruncatedTopic { partitions: 3, is_compacted: false, has_key: true, can_delete_all: true };
+    let mut topics = [spread; 5];
+    topics[1].partitions = 1;
+    topics[2].has_key = false;
+    topics[3].can_delete_all = false;
+    (topics[4].can_delete_all, topics[4].is_compacted) = (false, true);
+
     let mut options = CaptureOptions::default();
-    let cases = [(true, 1, false), (true, 3, false), (false, 3, false), (true, 1, true)];
-    let counts = |options: &CaptureOptions| {
-        cases.map(|(has_key, count, is_compacted)| options.truncated_partitions(has_key, count, is_compacted))
-    };
-    assert_eq!(counts(&options), [1, 0, 1, 0]);
+    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [0, 1, 1, 3, 0]);
     options.set("truncate.event.mode", "every-partition").unwrap().unwrap();
-    assert_eq!(counts(&options), [1, 3, 3, 1]);
+    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [3, 1, 3, 3, 3]);
 }
 
 #[test]

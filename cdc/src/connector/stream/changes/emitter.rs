@@ -4,6 +4,7 @@
 
 use std::error::Error;
 
+use pillion_client::Client;
 use pillion_trace_context::causes;
 
 use super::deletes::Created;
@@ -11,7 +12,9 @@ use super::now_micros;
 use super::relations::Target;
 use super::reselect::Reselector;
 use super::schemas::Schemas;
-use crate::capture::{Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, default_key, describe};
+use crate::capture::{
+    Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, TruncatedTopic, default_key, describe,
+};
 use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, OnError};
 use crate::connector::error::{ConnectorError, Ended};
@@ -22,7 +25,8 @@ use crate::connector::stream::writer::Writer;
 use crate::postgres::pgoutput::{self, Cell};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::SourceName;
-use crate::publish::Publisher;
+use crate::publish::{PublishError, Publisher};
+use crate::readback::Extent;
 use crate::router::OutboxEvent;
 use crate::status::{TableCounters, TableOperation};
 
@@ -233,7 +237,20 @@ impl<'a> Emitter<'a> {
         let has_key = !options.key_columns(&target.name, &columns, default_key(&target.details)).is_empty();
         let partitions = Box::pin(writer.partition_count(&topic)).await?;
         let is_compacted = Box::pin(writer.requires_keys(&topic)).await?;
-        Ok(i32::try_from(options.truncated_partitions(has_key, partitions, is_compacted)).unwrap_or(i32::MAX))
+        let can_delete_all = Box::pin(self.can_delete_all(target, writer.client())).await?;
+        let count = options.truncated_partitions(TruncatedTopic { partitions, is_compacted, has_key, can_delete_all });
+        Ok(i32::try_from(count).unwrap_or(i32::MAX))
+    }
+
+    /// Whether the options allow deletes, and the topic still has a record of each row, from which they take the keys.
+    async fn can_delete_all(&self, target: &Target, client: Option<Client>) -> Result<bool, Ended> {
+        let options = &self.config.capture;
+        let has_deletes = self.new_layout(target).is_ok_and(|it| it.has_unique_key() && it.publishes_deletes());
+        let has_all_rows = options.snapshot.reads_tables() && !options.skips("c");
+        let Some(client) = client.filter(|_| has_deletes && has_all_rows) else { return Ok(false) };
+        let extent = Extent::of(&client, &options.topic(&target.name)).await;
+        let extent = extent.map_err(|error| Ended::Publisher(PublishError::Unavailable(error.into())))?;
+        Ok(extent.truncated().next().is_none())
     }
 
     /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.

@@ -297,6 +297,9 @@ impl<'a> ChangeHandler<'a> {
                         .into_iter()
                         .chain((partitions == 0).then_some(Cause::Truncated))
                         .for_each(|cause| snapshotter.mark_stale(oid, cause));
+                    if partitions > 1 {
+                        snapshotter.truncated_in_several_partitions(oid);
+                    }
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
                 });
                 if is_sent {
