@@ -22,8 +22,8 @@ pub(super) struct Leftovers(HashMap<String, Vec<PartitionDirectory>>);
 
 /// Deleted topics that are remembered before the checkpoint files are written early.
 const STALE_TOPICS_MAX: usize = 1_000;
-/// The number of deleted topics whose final offsets are kept for subscriptions.
-const REMEMBERED_TOPICS_MAX: usize = 64;
+/// The number of deleted topics whose final offsets are kept for subscriptions. It covers the topics that a bad deploy can create.
+const REMEMBERED_TOPICS_MAX: usize = 1_000;
 
 /// Deleted topics that the checkpoint files may still list.
 #[derive(Default)]

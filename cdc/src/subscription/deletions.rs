@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::position::Log;
 use super::store::Positions;
 
-const KNOWN_MAX: usize = 256;
+const KNOWN_MAX: usize = 1_024;
 
 /// A topic that the broker has deleted.
 #[derive(Debug, Clone)]

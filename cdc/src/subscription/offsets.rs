@@ -74,7 +74,7 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
             database.value(&format!("SELECT to_json(error) FROM {}", database.name("_owner"))).await?;
         offsets.problems.extend(pause.map(|reason| format!("its last run failed: {reason}")));
     }
-    offsets.problems.extend(topics.deleted(&positions).iter().map(|topic| topics::deletion(topic, &config.name)));
+    offsets.problems.extend(topics::deletion(&topics.deleted(&positions), &config.name));
     Ok(offsets)
 }
 

@@ -102,7 +102,7 @@ pub(super) async fn run(
         client,
         rewinds,
         offsets: Mutex::new(delivery.positions().map(committed).collect()),
-        problem: deleted.first().map(|topic| topics::deletion(topic, &config.name)),
+        problem: topics::deletion(&deleted, &config.name),
         topics_changed: CancellationToken::new(),
     };
     let Err(error) = tokio::select! {

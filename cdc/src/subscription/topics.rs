@@ -29,12 +29,19 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
     Ok(Client::connect_with(config, options).await?)
 }
 
-/// The report of a deleted topic, with its fix.
-pub(super) fn deletion(topic: &str, subscription: &str) -> String {
-    format!(
-        "topic {topic} was deleted or lost in a restore, with any events that were not delivered. If a connector waits for a \
-         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} --topic {topic} --to start --execute`"
-    )
+/// The report of deleted topics, with one command that fixes all of them.
+pub(super) fn deletion(topics: &[String], subscription: &str) -> Option<String> {
+    let (subject, selection) = match topics {
+        [] => return None,
+        [topic] => (format!("topic {topic} was"), format!("--topic {topic} --to start")),
+        [topic, rest @ ..] => {
+            (format!("topic {topic} and {} more were", rest.len()), "--all-topics --to current".to_owned())
+        }
+    };
+    Some(format!(
+        "{subject} deleted or lost in a restore, with any events that were not delivered. If a connector waits for a \
+         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} {selection} --execute`"
+    ))
 }
 
 pub(super) struct Topics {

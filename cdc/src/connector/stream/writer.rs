@@ -211,7 +211,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
     ) -> Result<Option<String>, Ended> {
         self.via.config.status.received(commit_time_micros.div_euclid(1000));
         match self.ensure_topic(&event.topic).await {
-            Err(error @ PublishError::RecordRefused(_)) => return Ok(Some(causes::text(&error))),
+            Err(PublishError::RecordRefused(cause)) => return Ok(Some(causes::text(&*cause))),
             ensured => ensured.map_err(|error| not_sent(position.clone(), error))?,
         }
         if !super::rows::may_be_refused(event) {

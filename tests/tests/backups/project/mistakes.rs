@@ -3,7 +3,7 @@
 use anyhow::Result;
 use pillion_test_kit::http;
 
-use super::{INSERT, Project, TEN_SLOTS, until_problems};
+use super::{INSERT, Project, TEN_SLOTS, printed_command, until, until_problems};
 
 const PATTERN: &str = r"'outbox\.event\..*'";
 
@@ -41,6 +41,31 @@ async fn rows_that_exhaust_the_topics_become_dead_letters_and_later_events_arriv
         assert_eq!(topics - 1 + letters.matches(cause).count(), 60, "{limit}: {letters}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_deleted_topics_need_no_reset_if_they_were_delivered_and_otherwise_one() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "num.partitions = 1").await?;
+    let topics = |first: u32, last: u32| (first..=last).map(|number| format!("outbox.event.{number}"));
+    let positions = "SELECT count(*) FROM pillion.received_events_offsets WHERE next_offset > 0";
+    let (running, payments) = (project.run().await?, project.payments().await?);
+    project.execute(&format!("{INSERT} SELECT n, 'order', 'Placed', '0' FROM generate_series(1, 73) n")).await?;
+    until(&payments, &format!("SELECT ({positions}) = 73")).await?;
+    project.command("topic delete").args(topics(1, 70)).succeed().await?;
+    until(&payments, &format!("SELECT ({positions}) = 3")).await?;
+    project.stop(running).await?;
+
+    // A broker without the subscriptions forgets its deletions when it stops.
+    project.edit("pillion.toml", PATTERN, "'none'")?;
+    let running = project.run().await?;
+    project.command("topic delete").args(topics(71, 73)).succeed().await?;
+    project.stop(running).await?;
+    project.edit("pillion.toml", "'none'", PATTERN)?;
+    let running = project.run().await?;
+    let problems =
+        until_problems(&running, |list| list.contains("topic outbox.event.71 and 2 more were deleted")).await?;
+    project.command(&printed_command(&problems, "subscription reset payments")?).succeed().await?;
+    until(&payments, &format!("SELECT ({positions}) = 0")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
