@@ -43,7 +43,7 @@ const GRANTS: &str = "SELECT DISTINCT jsonb_build_object('table', format('%I.%I'
 
 /// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. So the relation `c` is
 /// read only if its owner is pillion's role, may create schemas, or owns a published table. An isolated service is none of these.
-const HAS_TRUSTED_OWNER: &str = "(pg_has_role(c.relowner, current_user, 'MEMBER')
+pub(crate) const HAS_TRUSTED_OWNER: &str = "(pg_has_role(c.relowner, current_user, 'MEMBER')
     OR has_database_privilege(c.relowner, current_database(), 'CREATE')
     OR EXISTS (SELECT FROM pg_publication_rel JOIN pg_class p ON p.oid = prrelid WHERE p.relowner = c.relowner))";
 

@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::report;
 use crate::catalog::Selector;
 use crate::config::ConnectorConfig;
+use crate::inventory::HAS_TRUSTED_OWNER;
 use crate::postgres::{Client, Control, TableName};
 use crate::setup::scheduled::{DESTINATION, MARKER};
 use crate::status::ScheduleStatus;
@@ -38,13 +39,17 @@ pub(crate) async fn further_tables(
     client: &Client,
     config: &ConnectorConfig,
 ) -> Option<Vec<(TableName, ConnectorConfig)>> {
-    let query = "select nspname::text, relname::text, col_description(c.oid, attnum)
+    // The owner of the outbox itself is trusted too, because no publication may list that table.
+    let query = format!("select nspname::text, relname::text, col_description(c.oid, attnum)
         from pg_description join pg_class c on c.oid = objoid join pg_namespace n on n.oid = relnamespace
         join pg_attribute on attrelid = c.oid and attname = 'deliver_at'
         where objoid >= 16384 and classoid = 'pg_class'::regclass and description = $1
-            and nspname !~ '^pillion_(aside|replaced)' order by 1, 2 limit 1000";
+            and nspname !~ '^pillion_(aside|replaced)'
+            and ({HAS_TRUSTED_OWNER} or exists (select from pg_class o join pg_namespace s on s.oid = o.relnamespace
+                where o.relowner = c.relowner and col_description(c.oid, attnum) = concat($2::text, s.nspname, '.', o.relname)))
+        order by 1, 2 limit 1000");
     let selector = Selector::new(if config.capture.is_enabled() { &[] } else { &config.tables });
-    let rows = client.query(query, &[&MARKER]).await.ok()?;
+    let rows = client.query(&query, &[&MARKER, &DESTINATION]).await.ok()?;
     let tables = rows.iter().filter_map(|row| {
         let outbox: TableName = row.try_get::<_, &str>(2).ok()?.strip_prefix(DESTINATION)?.parse().ok()?;
         let table = TableName { schema: row.try_get(0).ok()?, name: row.try_get(1).ok()? };

@@ -15,7 +15,10 @@ const OWN_CODE: &str = "
     CREATE FUNCTION to_json(boolean) RETURNS json LANGUAGE sql AS 'SELECT public.note(); SELECT pg_catalog.to_json($1)';
     CREATE FUNCTION unnest(text[]) RETURNS SETOF text LANGUAGE sql AS 'SELECT public.note(); SELECT pg_catalog.unnest($1)';
     CREATE TABLE imitation (); COMMENT ON TABLE imitation IS 'pillion: subscription, format 1';
-    CREATE VIEW imitation_owner AS SELECT public.note() AS seen_at, 'imitation' AS name; GRANT SELECT ON imitation_owner TO PUBLIC";
+    CREATE VIEW imitation_owner AS SELECT public.note() AS seen_at, 'imitation' AS name; GRANT SELECT ON imitation_owner TO PUBLIC;
+    CREATE VIEW later AS SELECT 1::int8 seq, gen_random_uuid() id, public.note() deliver_at, NULL::text error; GRANT ALL ON later TO PUBLIC;
+    COMMENT ON VIEW later IS 'pillion: scheduled events, format 1';
+    COMMENT ON COLUMN later.deliver_at IS 'pillion: released into Pillion.outbox'";
 
 /// Runs the statements of the manual as an administrator who is no superuser.
 async fn isolated_project() -> Result<Project> {
