@@ -75,7 +75,7 @@ async fn a_topic_is_altered_and_its_records_deleted() -> Result<()> {
     assert_eq!((&described[0]["configs"], described[0]["partitions"].as_array().unwrap().len()), (&configs, 3));
 
     let refused = broker.cli("topic alter orders --set retention.ms=soon").fail().await?;
-    assert!(refused.contains("INVALID_CONFIG"), "{refused}");
+    assert!(refused.contains("INVALID_CONFIG") && refused.contains("a duration with a unit"), "{refused}");
     let deleted = broker.cli("topic records delete orders --before end").succeed().await?;
     assert_eq!(deleted, "orders-0 starts at offset 0\norders-1 starts at offset 0\norders-2 starts at offset 0\n");
     let (_, _, beyond) = broker.cli("topic records delete orders --partition 1 --before 7").output().await?;

@@ -16,7 +16,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "peers"))
 
-from harness import Failed, Program, pillion_broker, run, scratch_folder, wait_for  # noqa: E402
+from harness import Failed, Program, pillion_broker, run, scratch_folder, wait_for
 
 KEYS = "abcdefgh"
 # The time in which the second instance would finish its restore, if it ignored the open transaction.

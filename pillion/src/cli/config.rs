@@ -21,7 +21,8 @@ use crate::config::{self, Configuration, Layers, Part, Parts};
 
 const EVERYTHING: Parts = Parts { broker: true, connector: true };
 const READ_AS_FALLBACK: &str = "pillion.toml has no line `defaults` with a value of 0.4 or later. `pillion run` reads the file only \
-    because nothing else names a database, and other commands need --config pillion.toml";
+    because nothing else names a database, and other commands need --config pillion.toml. The newer defaults do not apply either";
+const IS_FOLDER: &str = "pillion.toml is a folder, and was not read. Docker creates one if it mounts a missing file";
 
 /// Show the effective settings and their sources
 #[derive(Debug, Args)]
@@ -165,6 +166,8 @@ impl Check {
             warnings.push(project::UNREAD.to_owned());
         } else if flags.config.len() > given.config.len() {
             warnings.push(READ_AS_FALLBACK.to_owned());
+        } else if flags.config.is_empty() && std::path::Path::new(project::FILE).is_dir() {
+            warnings.push(IS_FOLDER.to_owned());
         }
 
         let mut stdout = std::io::stdout().lock();

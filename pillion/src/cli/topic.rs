@@ -4,6 +4,8 @@ mod alter;
 mod delete_records;
 mod describe;
 
+use std::io::Write;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use pillion_client::{ErrorCode, NewTopic, TopicOutcome};
@@ -140,11 +142,13 @@ impl Create {
         let configuration_files = self.configs.iter().filter(|it| assignment(it).is_err()).map(Into::into).collect();
         let cluster = ClientFlags { file: FileFlag { configuration_files }, cluster: self.cluster };
         let client = cluster.connect().await?;
+        let configs = Vec::from_iter(self.configs.iter().filter_map(|it| assignment(it).ok()));
+        explain_durations(&configs);
         let topics = self.topics.iter().map(|name| NewTopic {
             name: name.clone(),
             partitions: self.partitions.unwrap_or(-1),
             replication_factor: self.replication_factor.unwrap_or(-1),
-            configs: self.configs.iter().filter_map(|it| assignment(it).ok()).collect(),
+            configs: configs.clone(),
         });
         let outcomes = client.admin().create_topics(topics.collect(), cluster.timeout()).await?;
         let passed_over = self.if_not_exists.then_some(ErrorCode::TopicAlreadyExists);
@@ -200,17 +204,22 @@ impl List {
 pub(super) fn assignment(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => {
-            Ok((key.to_owned(), crate::config::in_unit_of(key, value).transpose()?.unwrap_or(value.to_owned())))
+            Ok((key.to_owned(), crate::config::in_unit_of(key, value).and_then(Result::ok).unwrap_or(value.to_owned())))
         }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
-fn setting_or_file(text: &str) -> Result<String, String> {
-    match assignment(text) {
-        Err(reason) if !std::path::Path::new(text).exists() => {
-            Err(if text.contains('=') { reason } else { "expected KEY=VALUE, or a file that exists".to_owned() })
+/// Prints the cause for each duration that could not be converted. The broker refuses such a value, but only as a bad number.
+pub(super) fn explain_durations(settings: &[(String, String)]) {
+    for (key, value) in settings {
+        if let Some(Err(reason)) = crate::config::in_unit_of(key, value) {
+            let _ = writeln!(std::io::stderr(), "note: {}: {reason}", super::text::escaped(key));
         }
-        _ => Ok(text.to_owned()),
     }
+}
+
+fn setting_or_file(text: &str) -> Result<String, &'static str> {
+    let is_valid = assignment(text).is_ok() || std::path::Path::new(text).exists();
+    if is_valid { Ok(text.to_owned()) } else { Err("expected KEY=VALUE, or a file that exists") }
 }

@@ -26,6 +26,10 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
     if !lower.starts_with('p') && text.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M") {
         return Err("the unit M could mean minutes or months; write a duration such as 5min or 150d");
     }
+    let is_thousands = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
+    if text.split(',').skip(1).any(is_thousands) && text.contains(|it: char| it.is_ascii_alphabetic()) {
+        return Err("the comma could separate thousands or a fraction; write a duration such as 1500ms or 1.5s");
+    }
     // `12:00:00` could also be a time of day.
     let span = fraction_in_hours(&lower)
         .unwrap_or(lower)

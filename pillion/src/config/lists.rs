@@ -57,6 +57,10 @@ pub(super) fn joined(key: &str, entries: &[String]) -> Result<String, &'static s
             // One entry is the whole command line.
             Ok(if let [line] = entries { line.clone() } else { Vec::from_iter(words).join(" ") })
         }
+        // An entry without a table is a further column of the table before it.
+        (Some(_), [first, rest @ ..]) if key == KEY_COLUMNS => Ok(rest
+            .iter()
+            .fold(first.clone(), |list, entry| list + if entry.contains(':') { ";" } else { "," } + entry)),
         (Some(separator), _) => Ok(entries.join(separator)),
         (None, [] | [_]) => Ok(entries.concat()),
         (None, _) => Err("this setting takes one value, not a list"),
@@ -73,6 +77,7 @@ pub(super) fn normalized(key: &str, value: String) -> String {
     let others: &[char] = match key {
         BOOTSTRAP_SERVERS => &['\n', ';', ' '],
         LOG_LEVEL => &['\n', ';'],
+        SUPER_USERS => &['\n'],
         KEY_COLUMNS => return with_semicolons_between_tables(&value),
         _ if is_pattern_list(key) => &['\n', ';'],
         _ if keys::description(key).is_some_and(|description| description.kind == Kind::List)
@@ -82,11 +87,31 @@ pub(super) fn normalized(key: &str, value: String) -> String {
         }
         _ => &[],
     };
-    if !value.trim().contains(others) || value.contains(r"\;") || value.contains(" #") {
+    if !value.trim().contains(others) {
+        return value;
+    }
+    let value = Vec::from_iter(value.lines().filter(|line| !line.trim_start().starts_with('#'))).join("\n");
+    if value.contains(r"\;") || value.contains(" #") || is_enclosed(&value, ';') {
         return value;
     }
     let entries = value.split(others).map(|entry| entry.trim().trim_matches(',')).filter(|entry| !entry.is_empty());
     Vec::from_iter(entries).join(separator)
+}
+
+/// Whether a regular expression has `character` in a group or a character class, other than in a count such as `{1,3}`.
+fn is_enclosed(pattern: &str, character: char) -> bool {
+    let mut open = Vec::new();
+    let mut characters = pattern.chars();
+    while let Some(next) = characters.next() {
+        match next {
+            '\\' => _ = characters.next(),
+            '(' | '[' | '{' => open.push(next),
+            ')' | ']' | '}' => _ = open.pop(),
+            _ if next == character && matches!(open.last(), Some('(' | '[')) => return true,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// The entries of `["a", "b"]` in a variable, a flag or a quoted value.
@@ -102,7 +127,7 @@ fn written_array(value: &str) -> Option<Vec<String>> {
 fn with_semicolons_between_tables(value: &str) -> String {
     let starts_table = |part: &str| {
         let is_name =
-            |name: &str| name.contains('.') && name.chars().all(|it| it.is_alphanumeric() || "._".contains(it));
+            |name: &str| name.contains('.') && name.chars().all(|it| it.is_alphanumeric() || r"._\".contains(it));
         part.split_once(':').is_some_and(|(table, _)| is_name(table.trim()))
     };
     let mut parts = value.trim().split([',', '\n']).filter(|part| !value.contains('\n') || !part.trim().is_empty());
@@ -115,8 +140,11 @@ pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
     let value = normalized(key, value.to_owned());
     let entries = || value.split(',').map(str::trim);
     match key {
-        SUPER_USERS if entries().any(|entry| entry.starts_with("User:") && !value.trim().starts_with(entry)) => {
-            Some("commas do not separate users, because a certificate's subject has them; use semicolons or an array")
+        SUPER_USERS if value.split(';').any(|user| user.matches("User:").count() > 1) => Some(
+            "commas and spaces do not separate users, because a certificate's subject has them; use semicolons or an array",
+        ),
+        BOOTSTRAP_SERVERS if entries().any(|entry| entry.parse::<u16>().is_ok()) => {
+            Some("write a colon between a host and its port")
         }
         LOG_LEVEL
             if !value.contains('[')
@@ -128,6 +156,10 @@ pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
             Some("no topic's name has quotes or slashes; write the pattern without them")
         }
         _ if key != TOPICS_PATTERN && !is_pattern_list(key) => None,
+        _ if entries().any(|entry| entry.starts_with('!')) => Some("an entry that starts with ! excludes nothing"),
+        _ if is_enclosed(&value, ',') => {
+            Some("a comma in brackets does not separate names; write a list without brackets, or (a|b)")
+        }
         _ if value.contains(r"\\.") => Some("two backslashes match a backslash, and not a dot; write one"),
         _ if key != TOPICS_PATTERN && key != keys::TABLE_INCLUDE_LIST && entries().any(|entry| entry.contains(' ')) => {
             Some(r"a space is part of a name; separate the entries with commas, or write \s for the space")

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::client::ClientFlags;
 use crate::cli::report::Report;
 use crate::cli::text::{Table, or_dash, write_json};
-use crate::cli::topic::assignment;
+use crate::cli::topic::{assignment, explain_durations};
 
 /// Show or change the settings of a consumer group (KIP-848) or share group
 #[derive(Debug, Args)]
@@ -37,6 +37,7 @@ pub(super) struct Config {
 
 impl Config {
     pub(super) async fn execute(self) -> Result<()> {
+        explain_durations(&self.set);
         let client = self.cluster.connect().await?;
         let (admin, group) = (client.admin(), self.group);
         let set =

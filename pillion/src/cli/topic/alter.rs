@@ -5,7 +5,7 @@ use clap::Args;
 use pillion_client::{ConfigChange, ConfigOperation, ConfigResource};
 use serde_json::json;
 
-use super::{ClientFlags, assignment};
+use super::{ClientFlags, assignment, explain_durations};
 use crate::cli::report::Report;
 
 /// Change the settings of topics, or add partitions
@@ -43,6 +43,7 @@ pub(super) struct Alter {
 
 impl Alter {
     pub(super) async fn execute(self) -> Result<()> {
+        explain_durations(&self.set);
         let changes = self.changes();
         if changes.is_empty() && self.partitions.is_none() {
             bail!("nothing to alter; give --set, --unset, --append, --subtract or --partitions");
