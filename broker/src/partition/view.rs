@@ -76,21 +76,6 @@ impl Partition {
         })
     }
 
-    /// As [`Partition::visible_end`], without the records from `offset` on. `offset` must be the start of a batch.
-    ///
-    /// # Errors
-    /// As [`Partition::visible_end`].
-    pub(crate) fn visible_end_below(&self, offset: i64, source: ReadFrom) -> Result<i64, LogError> {
-        let end = self.visible_end(source)?;
-        if end <= offset {
-            return Ok(end);
-        }
-        repeat_if_deleted(|| {
-            let start = self.offsets().log_start_offset;
-            Ok(self.end_within(start..offset, source)?.unwrap_or(start))
-        })
-    }
-
     /// As [`Partition::visible_end`], but committed records after an open transaction count too.
     ///
     /// # Errors

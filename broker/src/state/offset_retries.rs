@@ -1,8 +1,8 @@
 //! Remembers the ListOffsets lookups that failed because a transaction was open.
 //!
 //! A client repeats such a lookup. If each attempt waited for the transactions that were open at its own arrival, none would
-//! succeed while long transactions overlap. A retry therefore waits only for those of the first attempt. It is recognized by its
-//! connection, so that another client never gets an end from before its own request.
+//! succeed while long transactions overlap. A retry therefore fails only for those of the first attempt, and otherwise gets the
+//! present visible end. It is recognized by its connection, so that another client's lookup still waits for all transactions.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

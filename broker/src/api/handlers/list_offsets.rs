@@ -76,18 +76,15 @@ fn list(call: &Call, request: &ListOffsetsRequest, arrival: &Arrival) -> ListOff
                     check_leader(broker)?;
                     check_leader_epoch(partition.current_leader_epoch, broker.leader_epoch())?;
                     let isolation = Isolation::from_level(request.isolation_level);
-                    let (mut found, mut epoch) = match arrival.awaited_end(held) {
-                        Some(end) => {
-                            let is_decided = arrival.is_partition_decided(held, broker);
-                            let Some(found) = find_after_wait(held, partition.timestamp, end, is_decided)? else {
-                                arrival.note_failure(held, broker);
-                                return Err(unavailable(version));
-                            };
-                            found
-                        }
-                        None => {
-                            find(held, partition.timestamp, isolation, call.has_view() && !held.is_exempt_from_view())?
-                        }
+                    let (mut found, mut epoch) = if arrival.awaits(held) {
+                        let is_decided = arrival.is_partition_decided(held, broker);
+                        let Some(found) = find_after_wait(held, partition.timestamp, is_decided)? else {
+                            arrival.note_failure(held, broker);
+                            return Err(unavailable(version));
+                        };
+                        found
+                    } else {
+                        find(held, partition.timestamp, isolation, call.has_view() && !held.is_exempt_from_view())?
                     };
                     if let Some(rejoining) = &broker.rejoining
                         && partition.timestamp == LATEST
@@ -149,23 +146,18 @@ fn unavailable(version: i16) -> ErrorCode {
     if version >= 5 { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable }
 }
 
-/// As [`find`], for a request that has waited for the transactions below `arrival_end`. Returns `None` if the result depends
-/// on one that is still open.
+/// As [`find`], for a request that has waited. Returns `None` if the result depends on a transaction that is still open.
+///
+/// The end is the present one, and not that of the arrival, because clients compare it with a later `read_committed` end.
 fn find_after_wait(
     partition: &Partition,
     timestamp: i64,
-    arrival_end: i64,
     is_decided: bool,
 ) -> Result<Option<(TimestampedOffset, Option<i32>)>, ErrorCode> {
     if !is_decided && timestamp < 0 {
         return Ok(None);
     }
-    let (mut found, epoch) = find(partition, timestamp, Isolation::ReadCommitted, true)?;
-    if timestamp == LATEST {
-        // A consumer that starts at the end must not skip the records that were written during its wait.
-        found.offset =
-            partition.visible_end_below(arrival_end, ReadFrom::Disk).map_err(|error| ErrorCode::from(&error))?;
-    }
+    let (found, epoch) = find(partition, timestamp, Isolation::ReadCommitted, true)?;
     Ok((is_decided || found.offset >= 0).then_some((found, epoch)))
 }
 

@@ -230,8 +230,8 @@ impl Run {
         for &arrival in &self.arrivals {
             assert_eq!(partition.is_decided_below(arrival), decided >= arrival, "a request at {arrival}");
             if decided >= arrival {
-                let end = as_handlers_do(|source| partition.visible_end_below(arrival, source));
-                assert_eq!(end, self.end_below(arrival), "the end for a request at {arrival}");
+                let end = as_handlers_do(|source| partition.visible_end(source));
+                assert!(end >= self.end_below(arrival), "the end for a request at {arrival}");
             }
         }
         let unmarked = self.unmarked.iter().filter_map(|producer| self.open.get(producer)).flat_map(BTreeMap::keys);

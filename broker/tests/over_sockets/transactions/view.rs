@@ -137,7 +137,7 @@ fn the_uncommitted_end_is_unavailable_while_an_earlier_transaction_is_open() {
 }
 
 #[test]
-fn the_uncommitted_end_awaits_the_outcome_and_omits_later_records() {
+fn the_uncommitted_end_awaits_the_outcome() {
     for (commit, end) in [(true, 3), (false, 1)] {
         let broker = TestBroker::fresh(&VIEW);
         let mut client = with_topic(&broker, &LASTING);
@@ -148,7 +148,6 @@ fn the_uncommitted_end_awaits_the_outcome_and_omits_later_records() {
         waiting.send(&lookup("v", -1, 0), 11);
         waiting.send(&member::commit_request("g", "v", Uuid::nil(), 0, 1), 8);
         eventually("the arrival", || member::fetch(&mut client, "g", ("v", Uuid::nil()), 0, 8).committed_offset == 1);
-        produce(&mut client, "v", 0, batch(&["later"]));
         producer::end(&mut client, open, commit, 5);
         assert_eq!(offset_in(waiting.receive::<ListOffsetsRequest>(11)), Ok(end));
     }
@@ -162,12 +161,13 @@ fn a_retried_lookup_succeeds_although_transactions_overlap() {
     let (mut retrying, request) = (broker.client(), lookup("v", -1, 20));
     assert_eq!(offset_in(retrying.call(&request, 11)), Err(ErrorCode::OffsetNotAvailable));
 
+    produce(&mut client, "v", 0, batch(&["plain"]));
     let later = producer::init(&mut client, "later", 5);
     let mut write = producer::write_request("v", 0, keyed_batch(later));
     write.transactional_id = Some("later".to_owned());
     assert_eq!(crate::support::produce_with(&mut client, &write, 12).error_code, 0);
     producer::end(&mut client, earlier, true, 5);
-    eventually("the retry", || offset_in(retrying.call(&request, 11)) == Ok(1));
+    eventually("the retry", || offset_in(retrying.call(&request, 11)) == Ok(2));
     for client in [&mut retrying, &mut client] {
         assert_eq!(offset_in(client.call(&request, 11)), Err(ErrorCode::OffsetNotAvailable), "a new lookup");
     }

@@ -3,7 +3,7 @@
 //! A client asks for the `read_uncommitted` end to learn of every record that may still be committed. Kafka Connect and Kafka
 //! Streams restore their state up to that end. The view cannot count undecided records, because no consumer could reach them
 //! after an abort. The request therefore waits for the transactions that were open at its arrival, and fails with a retriable
-//! error if they take too long. [Its retry](crate::state::offset_retries) waits for the same transactions.
+//! error if they take too long. [Its retry](crate::state::offset_retries) fails only for the same transactions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,8 +45,10 @@ enum Awaited {
 struct AwaitedEnd {
     partition: Arc<Partition>,
     lookup: Lookup,
-    /// The high watermark at the arrival of the lookup's first attempt.
+    /// The high watermark at the arrival.
     offset: i64,
+    /// The same for the lookup's first attempt. The lookup fails unless the records below it are decided.
+    first_offset: i64,
 }
 
 /// The state of a request's partitions at its arrival.
@@ -90,29 +92,36 @@ impl Arrival {
         if first_end.is_some() {
             self.wait = self.wait.min(RETRY_WAIT);
         }
-        let offset = first_end.unwrap_or_else(|| partition.offsets().high_watermark);
-        self.ends.insert(address(partition), AwaitedEnd { partition: Arc::clone(partition), lookup, offset });
+        let offset = partition.offsets().high_watermark;
+        let first_offset = first_end.unwrap_or(offset);
+        self.ends
+            .insert(address(partition), AwaitedEnd { partition: Arc::clone(partition), lookup, offset, first_offset });
     }
 
-    /// Notes that the lookup in `partition` has failed, so that its retry waits for no newer transaction.
+    /// Notes that the lookup in `partition` has failed, so that no newer transaction makes its retry fail.
     pub(super) fn note_failure(&self, partition: &Partition, broker: &BrokerState) {
         if let Some(end) = self.ends.get(&address(partition)).filter(|_| self.awaited == Awaited::Open) {
-            broker.offset_retries.note_failure(end.lookup, end.offset, Instant::now().into_std());
+            broker.offset_retries.note_failure(end.lookup, end.first_offset, Instant::now().into_std());
         }
     }
 
-    /// The partition's high watermark at the arrival, if the request waits for that partition.
-    pub(super) fn awaited_end(&self, partition: &Partition) -> Option<i64> {
-        self.ends.get(&address(partition)).map(|end| end.offset)
+    pub(super) fn awaits(&self, partition: &Partition) -> bool {
+        self.ends.contains_key(&address(partition))
     }
 
+    /// Whether the lookup in `partition` may be answered.
     pub(super) fn is_partition_decided(&self, partition: &Partition, broker: &BrokerState) -> bool {
-        self.awaited_end(partition).is_none_or(|end| partition.is_decided_below(end))
-            || self.awaited == Awaited::Recovering && !broker.is_recovering_commits()
+        self.has_recovered(broker)
+            || self.ends.get(&address(partition)).is_none_or(|end| partition.is_decided_below(end.first_offset))
     }
 
+    /// Whether a longer wait would change nothing.
     pub(super) fn is_decided(&self, broker: &BrokerState) -> bool {
-        self.ends.values().all(|end| self.is_partition_decided(&end.partition, broker))
+        self.has_recovered(broker) || self.ends.values().all(|end| end.partition.is_decided_below(end.offset))
+    }
+
+    fn has_recovered(&self, broker: &BrokerState) -> bool {
+        self.awaited == Awaited::Recovering && !broker.is_recovering_commits()
     }
 }
 
