@@ -353,6 +353,11 @@ impl CaptureOptions {
         !self.skips("t") && (!self.flatten.is_enabled || self.transforms.may_skip_flatten())
     }
 
+    /// Whether every row gets a record when it is first read, created or deleted.
+    pub(crate) fn publishes_all_rows(&self) -> bool {
+        self.snapshot.reads_tables() && !self.skips("c") && !self.skips("d")
+    }
+
     /// The number of partitions, from the first, that get a truncate's record. With none, the rows get deletes instead.
     ///
     /// A sink takes each such record for a truncate of the whole table, and reads partitions in any order. The record is

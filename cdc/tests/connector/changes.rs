@@ -378,6 +378,7 @@ async fn a_compacted_topic_leaves_its_table_out_and_the_progress_of_an_outbox_is
     let truncates = [("skipped.operations", "none"), ("truncate.event.mode", "every-partition")];
     for (settings, table, fix) in [
         (&truncates[..], "public.items", "remove truncate.event.mode"),
+        (&[("skipped.operations", "d")], "public.items", "add t to skipped.operations"),
         (&[logs], "public.logs", "message.key.columns"),
     ] {
         let running = setup.start(settings).await;

@@ -77,7 +77,7 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
     Row::new("skipped.operations", operations(), "t", field!(skipped),
         "the operations that are not published: inserts, updates, deletes or truncates"),
     Row::new("truncate.event.mode", any_case(&[("auto", false), ("every-partition", true)]), "auto", field!(truncates_every_partition),
-        "the form of a truncate that is not skipped: auto publishes deletes if the table's topic is compacted, or has all its rows in several partitions; every-partition is only for consumers that clear one partition's rows"),
+        "the form of a truncate that is not skipped: auto publishes deletes if the table's topic is compacted, or has several partitions and still holds a record of every row; every-partition is only for consumers that clear one partition's rows"),
     Row::new("skip.messages.without.change", boolean(), "false", field!(skips_unchanged),
         "whether to skip an update that changes no published column; it needs REPLICA IDENTITY FULL"),
     Row::new("tombstones.on.delete", boolean(), "true", field!(has_tombstones),

@@ -60,9 +60,8 @@ impl Snapshotter {
         let Some(table) = self.tables.get(&oid).filter(|_| self.options.owes_truncates) else { return };
         tracing::warn!(
             table = %table.name,
-            "the truncate is published in every partition, because deletes would miss rows. A sink that is behind can lose newer \
-             rows, until you run `pillion cdc resync {}`. A topic with one partition avoids that",
-            table.name
+            "the truncate is published in every partition, because deletes would miss rows. A sink that empties its whole copy \
+             at each of these records can lose newer rows. A topic with one partition avoids that"
         );
         self.mark_stale(oid, Cause::Truncated);
         if self.state.stale().contains_key(&oid) {

@@ -188,6 +188,12 @@ fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<&'
     if config.capture.key_columns(&table.name, &columns, default_key(&table.details)).is_empty() {
         return Some("The table has no key: add a primary key, set message.key.columns");
     }
-    let has_truncate_records = config.capture.publishes_truncates() && config.capture.truncates_every_partition;
-    has_truncate_records.then_some("Truncate events have none: remove truncate.event.mode")
+    if !config.capture.publishes_truncates() {
+        return None;
+    }
+    if config.capture.truncates_every_partition {
+        return Some("Truncate events have none: remove truncate.event.mode");
+    }
+    // Deletes can replace those events only if every row has its records.
+    (!config.capture.publishes_all_rows()).then_some("Truncate events have none: add t to skipped.operations")
 }

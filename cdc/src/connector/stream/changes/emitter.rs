@@ -4,7 +4,8 @@
 
 use std::error::Error;
 
-use pillion_client::Client;
+use pillion_client::internal::topic_operations;
+use pillion_client::{AclOperation, AdminError, Client};
 use pillion_trace_context::causes;
 
 use super::deletes::Created;
@@ -242,15 +243,18 @@ impl<'a> Emitter<'a> {
         Ok(i32::try_from(count).unwrap_or(i32::MAX))
     }
 
-    /// Whether the options allow deletes, and the topic still has a record of each row, from which they take the keys.
+    /// Whether the options allow deletes, and the connector can read a record of each row, from which they take the keys.
     async fn can_delete_all(&self, target: &Target, client: Option<Client>) -> Result<bool, Ended> {
         let options = &self.config.capture;
         let has_deletes = self.new_layout(target).is_ok_and(|it| it.has_unique_key() && it.publishes_deletes());
-        let has_all_rows = options.snapshot.reads_tables() && !options.skips("c");
-        let Some(client) = client.filter(|_| has_deletes && has_all_rows) else { return Ok(false) };
-        let extent = Extent::of(&client, &options.topic(&target.name)).await;
-        let extent = extent.map_err(|error| Ended::Publisher(PublishError::Unavailable(error.into())))?;
-        Ok(extent.truncated().next().is_none())
+        let Some(client) = client.filter(|_| has_deletes && options.publishes_all_rows()) else { return Ok(false) };
+
+        let topic = options.topic(&target.name);
+        let unavailable = |error: AdminError| Ended::Publisher(PublishError::Unavailable(error.into()));
+        let operations = topic_operations(&client.admin(), &topic).await.map_err(unavailable)?;
+        let extent = Extent::of(&client, &topic).await.map_err(unavailable)?;
+        Ok(operations.is_some_and(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
+            && extent.truncated().next().is_none())
     }
 
     /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.
