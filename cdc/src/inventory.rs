@@ -41,9 +41,11 @@ const GRANTS: &str = "SELECT DISTINCT jsonb_build_object('table', format('%I.%I'
             AND pg_has_role(w.oid, grantee, 'USAGE') AND has_schema_privilege(w.oid, n.oid, 'USAGE')))
     LIMIT 10000";
 
-/// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. So the relation `c` is
-/// read only if its owner is pillion's role, may create schemas, or owns a published table. An isolated service is none of these.
-pub(crate) const HAS_TRUSTED_OWNER: &str = "(pg_has_role(c.relowner, current_user, 'MEMBER')
+/// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. In the stricter setup,
+/// which the search path identifies, the relation `c` is therefore read only if its owner is pillion's role, may create schemas,
+/// or owns a published table. An isolated service is none of these.
+pub(crate) const HAS_TRUSTED_OWNER: &str = "(current_setting('search_path') <> 'pg_catalog'
+    OR pg_has_role(c.relowner, current_user, 'MEMBER')
     OR has_database_privilege(c.relowner, current_database(), 'CREATE')
     OR EXISTS (SELECT FROM pg_publication_rel JOIN pg_class p ON p.oid = prrelid WHERE p.relowner = c.relowner))";
 

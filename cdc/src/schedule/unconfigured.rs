@@ -39,20 +39,22 @@ pub(crate) async fn further_tables(
     client: &Client,
     config: &ConnectorConfig,
 ) -> Option<Vec<(TableName, ConnectorConfig)>> {
-    // The owner of the outbox itself is trusted too, because no publication may list that table.
-    let query = format!("select nspname::text, relname::text, col_description(c.oid, attnum)
+    let query = format!(
+        "select nspname::text, relname::text, col_description(c.oid, attnum), {HAS_TRUSTED_OWNER}
         from pg_description join pg_class c on c.oid = objoid join pg_namespace n on n.oid = relnamespace
         join pg_attribute on attrelid = c.oid and attname = 'deliver_at'
         where objoid >= 16384 and classoid = 'pg_class'::regclass and description = $1
-            and nspname !~ '^pillion_(aside|replaced)'
-            and ({HAS_TRUSTED_OWNER} or exists (select from pg_class o join pg_namespace s on s.oid = o.relnamespace
-                where o.relowner = c.relowner and col_description(c.oid, attnum) = concat($2::text, s.nspname, '.', o.relname)))
-        order by 1, 2 limit 1000");
+            and nspname !~ '^pillion_(aside|replaced)' order by 1, 2 limit 1000"
+    );
     let selector = Selector::new(if config.capture.is_enabled() { &[] } else { &config.tables });
-    let rows = client.query(&query, &[&MARKER, &DESTINATION]).await.ok()?;
+    let rows = client.query(&query, &[&MARKER]).await.ok()?;
+    let mut untrusted = Vec::new();
     let tables = rows.iter().filter_map(|row| {
         let outbox: TableName = row.try_get::<_, &str>(2).ok()?.strip_prefix(DESTINATION)?.parse().ok()?;
         let table = TableName { schema: row.try_get(0).ok()?, name: row.try_get(1).ok()? };
+        if !row.try_get(3).unwrap_or(false) {
+            untrusted.push(table.clone());
+        }
         Some((table, outbox))
     });
     let (all, schedule) = (Vec::from_iter(tables), &config.kafka.schedule);
@@ -63,7 +65,14 @@ pub(crate) async fn further_tables(
     };
     let further =
         all.iter().filter(|(table, outbox)| selector.matches(outbox) && !is_own(table) && !may_be_archive(outbox));
-    let tables = further.cloned().map(|(table, outbox)| {
+    let (ignored, further): (Vec<_>, Vec<_>) = further.partition(|(table, _)| untrusted.contains(table));
+    if let Some((table, _)) = ignored.first() {
+        tracing::warn!(
+            %table,
+            "a table of scheduled events is ignored, because an isolated service owns it. If it is genuine, make the administrator its owner"
+        );
+    }
+    let tables = further.into_iter().cloned().map(|(table, outbox)| {
         let mut config = config.clone();
         (config.kafka.schedule.outbox, config.kafka.schedule.is_optional) = (Some(outbox), true);
         (table, config)
