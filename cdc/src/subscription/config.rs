@@ -153,7 +153,7 @@ fn pattern() -> Parser<String> {
 /// Joins a list into one expression. No topic's name has a comma, a semicolon or a space, so outside brackets they are separators.
 fn alternatives(list: &str) -> String {
     let (mut depth, mut is_in_class, mut is_escaped) = (0_u32, false, false);
-    let mut is_separator = |character: char| {
+    let is_separator = |character: char| {
         let was_escaped = std::mem::take(&mut is_escaped);
         match character {
             _ if was_escaped => {}
@@ -170,12 +170,7 @@ fn alternatives(list: &str) -> String {
     if list.starts_with("(?x") {
         return list.to_owned();
     }
-    let entries = list.lines().flat_map(|line| {
-        let entries = Vec::from_iter(line.split(&mut is_separator).filter(|entry| !entry.is_empty()));
-        // No topic's name has a # either, so that starts a comment.
-        entries.into_iter().take_while(|entry| !entry.starts_with('#'))
-    });
-    Vec::from_iter(entries).join("|")
+    Vec::from_iter(list.split(is_separator).filter(|entry| !entry.is_empty())).join("|")
 }
 
 /// The names appear in function bodies and comments, so they have no character that could end one.

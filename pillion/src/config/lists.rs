@@ -61,6 +61,7 @@ pub(super) fn joined(key: &str, entries: &[String]) -> Result<String, &'static s
         (Some(_), [first, rest @ ..]) if key == KEY_COLUMNS => Ok(rest
             .iter()
             .fold(first.clone(), |list, entry| list + if entry.contains(':') { ";" } else { "," } + entry)),
+        (Some(_), _) if key == TOPICS_PATTERN => Ok(without_comments(key, &entries.join("\n")).replace('\n', ",")),
         (Some(separator), _) => Ok(entries.join(separator)),
         (None, [] | [_]) => Ok(entries.concat()),
         (None, _) => Err("this setting takes one value, not a list"),
@@ -87,15 +88,29 @@ pub(super) fn normalized(key: &str, value: String) -> String {
         }
         _ => &[],
     };
-    if !value.trim().contains(others) {
-        return value;
-    }
-    let value = Vec::from_iter(value.lines().filter(|line| !line.trim_start().starts_with('#'))).join("\n");
-    if value.contains(r"\;") || value.contains(" #") || is_enclosed(&value, ';') {
+    let value = if others.is_empty() { value } else { without_comments(key, &value) };
+    if !value.trim().contains(others) || value.contains(r"\;") || value.contains(" #") || is_enclosed(&value, ';') {
         return value;
     }
     let entries = value.split(others).map(|entry| entry.trim().trim_matches(',')).filter(|entry| !entry.is_empty());
     Vec::from_iter(entries).join(separator)
+}
+
+/// Removes the lines that start with `#`. No topic's name has that character, so in a pattern for topics it may start a comment
+/// after an entry too. A list of only comments becomes an entry that matches nothing, because an empty list may select everything.
+fn without_comments(key: &str, list: &str) -> String {
+    if !list.contains('#') || key != TOPICS_PATTERN && !list.contains('\n') {
+        return list.to_owned();
+    }
+    let code = list.lines().map(|line| {
+        let starts_comment = |(index, _): &(usize, &str)| match &line[..*index] {
+            before if key == TOPICS_PATTERN => before.is_empty() || before.ends_with([' ', '\t', ',']),
+            before => before.trim().is_empty(),
+        };
+        line.match_indices('#').find(starts_comment).map_or(line, |(index, _)| line[..index].trim_end())
+    });
+    let lines = Vec::from_iter(code.filter(|line| !line.trim().is_empty()));
+    if lines.is_empty() { "#".to_owned() } else { lines.join("\n") }
 }
 
 /// Whether a regular expression has `character` in a group or a character class, other than in a count such as `{1,3}`.
@@ -157,7 +172,7 @@ pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
         }
         _ if key != TOPICS_PATTERN && !is_pattern_list(key) => None,
         _ if entries().any(|entry| entry.starts_with('!')) => Some("an entry that starts with ! excludes nothing"),
-        _ if is_enclosed(&value, ',') => {
+        _ if is_enclosed(&value, ',') && !value.contains("[^") => {
             Some("a comma in brackets does not separate names; write a list without brackets, or (a|b)")
         }
         _ if value.contains(r"\\.") => Some("two backslashes match a backslash, and not a dot; write one"),
