@@ -33,14 +33,12 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
 pub(super) fn deletion(topics: &[String], subscription: &str) -> Option<String> {
     let (subject, selection) = match topics {
         [] => return None,
-        [topic] => (format!("topic {topic} was"), format!("--topic {topic} --to start")),
-        [topic, rest @ ..] => {
-            (format!("topic {topic} and {} more were", rest.len()), "--all-topics --to current".to_owned())
-        }
+        [topic] => (format!("topic {topic} was"), format!("--topic {topic}")),
+        [topic, rest @ ..] => (format!("topic {topic} and {} more were", rest.len()), "--deleted-topics".to_owned()),
     };
     Some(format!(
         "{subject} deleted or lost in a restore, with any events that were not delivered. If a connector waits for a \
-         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} {selection} --execute`"
+         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} {selection} --to start --execute`"
     ))
 }
 

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{ResetMode, expired_before, reset};
+use pillion_cdc::internal::subscription::{ResetMode, expired_before, offsets, reset};
 use pillion_client::internal::reset::Target;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ use crate::cli::text::write_json;
 /// Move a subscription's offsets; without --execute, only preview the change
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("what").required(true).args(["places", "all_topics"])),
+    group(ArgGroup::new("what").required(true).args(["places", "all_topics", "deleted_topics"])),
     after_help = "\
 Examples:
   pillion subscription reset billing --topic orders:0 --to start --execute
@@ -35,6 +35,9 @@ pub(super) struct Reset {
     /// Reset every subscribed topic
     #[arg(long)]
     all_topics: bool,
+    /// Forget the subscribed topics that no longer exist, and change no other
+    #[arg(long)]
+    deleted_topics: bool,
     /// New position: start, end, current, an offset, or a time (UTC unless it has an offset, or @MILLISECONDS)
     #[arg(long, value_name = "POSITION", value_parser = parse_target)]
     to: Target,
@@ -60,7 +63,10 @@ impl Reset {
             &self.access,
             &self.common.configuration.process(),
         )?)?;
-        let is_selected = |topic: &str, index| self.all_topics || self.places.iter().any(|it| it.has(topic, index));
+        let missing = if self.deleted_topics { offsets(&config).await?.missing_topics } else { Vec::new() };
+        let is_selected = |topic: &str, index| {
+            self.all_topics || missing.iter().any(|it| it == topic) || self.places.iter().any(|it| it.has(topic, index))
+        };
         let mut planned = reset(&config, &is_selected, self.to, ResetMode::Preview).await?;
         for Place { topic, partitions } in &self.places {
             let found: Vec<_> = planned.iter().filter(|it| it.topic == *topic).map(|it| it.partition).collect();
@@ -69,6 +75,9 @@ impl Reset {
                     "topic {topic} is not subscribed, does not exist, or lacks a named partition; nothing was changed"
                 );
             }
+        }
+        if planned.is_empty() && self.deleted_topics {
+            bail!("the subscription has no offsets in a deleted topic, so there is nothing to reset");
         }
         if planned.is_empty() {
             bail!("none of the subscribed topics exists, so there is nothing to reset");

@@ -49,13 +49,13 @@ async fn many_deleted_topics_need_no_reset_if_they_were_delivered_and_otherwise_
     let topics = |first: u32, last: u32| (first..=last).map(|number| format!("outbox.event.{number}"));
     let positions = "SELECT count(*) FROM pillion.received_events_offsets WHERE next_offset > 0";
     let (running, payments) = (project.run().await?, project.payments().await?);
-    project.execute(&format!("{INSERT} SELECT n, 'order', 'Placed', '0' FROM generate_series(1, 73) n")).await?;
-    until(&payments, &format!("SELECT ({positions}) = 73")).await?;
+    project.execute(&format!("{INSERT} SELECT n, 'order', 'Placed', '0' FROM generate_series(1, 74) n")).await?;
+    until(&payments, &format!("SELECT ({positions}) = 74")).await?;
     project.command("topic delete").args(topics(1, 70)).succeed().await?;
-    until(&payments, &format!("SELECT ({positions}) = 3")).await?;
+    until(&payments, &format!("SELECT ({positions}) = 4")).await?;
     project.stop(running).await?;
 
-    // A broker without the subscriptions forgets its deletions when it stops.
+    // The broker forgets its deletions when it stops, so a subscription that has not seen them needs a reset.
     project.edit("pillion.toml", PATTERN, "'none'")?;
     let running = project.run().await?;
     project.command("topic delete").args(topics(71, 73)).succeed().await?;
@@ -64,8 +64,9 @@ async fn many_deleted_topics_need_no_reset_if_they_were_delivered_and_otherwise_
     let running = project.run().await?;
     let problems =
         until_problems(&running, |list| list.contains("topic outbox.event.71 and 2 more were deleted")).await?;
-    project.command(&printed_command(&problems, "subscription reset payments")?).succeed().await?;
-    until(&payments, &format!("SELECT ({positions}) = 0")).await
+    let plan = project.command(&printed_command(&problems, "subscription reset payments")?).succeed().await?;
+    assert!(plan.contains("outbox.event.73") && !plan.contains("outbox.event.74"), "{plan}");
+    until(&payments, &format!("SELECT ({positions}) = 1")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
