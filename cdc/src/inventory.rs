@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::catalog::Selector;
+use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, PostgresUrl, TableName, ask};
@@ -40,14 +40,6 @@ const GRANTS: &str = "SELECT DISTINCT jsonb_build_object('table', format('%I.%I'
         AND (grantee = 0 OR EXISTS (SELECT FROM pg_roles w WHERE rolname IN ('anon', 'anonymous', 'web_anon', 'authenticated')
             AND pg_has_role(w.oid, grantee, 'USAGE') AND has_schema_privilege(w.oid, n.oid, 'USAGE')))
     LIMIT 10000";
-
-/// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. In the stricter setup,
-/// which the search path identifies, the relation `c` is therefore read only if its owner is pillion's role, may create schemas,
-/// or owns a published table. An isolated service is none of these.
-pub(crate) const HAS_TRUSTED_OWNER: &str = "(current_setting('search_path') <> 'pg_catalog'
-    OR pg_has_role(c.relowner, current_user, 'MEMBER')
-    OR has_database_privilege(c.relowner, current_database(), 'CREATE')
-    OR EXISTS (SELECT FROM pg_publication_rel JOIN pg_class p ON p.oid = prrelid WHERE p.relowner = c.relowner))";
 
 /// One database on one server.
 #[derive(Debug, Default, Deserialize)]

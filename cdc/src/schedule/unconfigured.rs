@@ -6,9 +6,8 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::report;
-use crate::catalog::Selector;
+use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
 use crate::config::ConnectorConfig;
-use crate::inventory::HAS_TRUSTED_OWNER;
 use crate::postgres::{Client, Control, TableName};
 use crate::setup::scheduled::{DESTINATION, MARKER};
 use crate::status::ScheduleStatus;

@@ -147,6 +147,7 @@ fn pattern() -> Parser<String> {
     Parser::new(List, "comma-separated regular expressions", |list| {
         Some(alternatives(list)).filter(|it| !it.is_empty() && Regex::new(it).is_ok())
     })
+    .reporting("a regular expression, or several with commas between")
     .shown(String::clone)
 }
 

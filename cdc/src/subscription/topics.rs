@@ -31,14 +31,20 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
 
 /// The report of deleted topics, with one command that fixes all of them.
 pub(super) fn deletion(topics: &[String], subscription: &str) -> Option<String> {
-    let (subject, selection) = match topics {
+    let (subject, command) = match topics {
         [] => return None,
-        [topic] => (format!("topic {topic} was"), format!("--topic {topic}")),
-        [topic, rest @ ..] => (format!("topic {topic} and {} more were", rest.len()), "--deleted-topics".to_owned()),
+        [topic] => (
+            format!("topic {topic} was"),
+            format!("`pillion subscription reset {subscription} --topic {topic} --to start --execute`"),
+        ),
+        [topic, rest @ ..] => (
+            format!("topic {topic} and {} more were", rest.len()),
+            format!("`pillion subscription reset {subscription} --deleted-topics --to start --execute`"),
+        ),
     };
     Some(format!(
         "{subject} deleted or lost in a restore, with any events that were not delivered. If a connector waits for a \
-         recovery, finish that first. To accept the loss, run `pillion subscription reset {subscription} {selection} --to start --execute`"
+         recovery, finish that first. To accept the loss, run {command}"
     ))
 }
 

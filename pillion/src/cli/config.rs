@@ -153,10 +153,13 @@ impl Check {
     fn execute(&self) -> Result<()> {
         let given = &self.source.configuration;
         let mut flags = ConfigurationFlags { config: given.config.clone(), set: given.set.clone() };
-        project::add_if_needed(&mut flags, |flags| {
+        flags.add_project_file_if_needed(|flags| {
             Configuration::read(self.source.layers_with(flags), EVERYTHING).map(drop)
         });
         let mut layers = self.source.layers_with(&flags);
+        // A container may be configured by its environment alone.
+        let misses_file =
+            flags.config.is_empty() && (layers.is_empty() || std::path::Path::new(project::FILE).exists());
         layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
         let (problems, mut warnings) = match rehearsal::check(layers) {
             Ok(warnings) => (Vec::new(), warnings),
@@ -180,7 +183,7 @@ impl Check {
         } else {
             warnings.iter().try_for_each(|warning| writeln!(stdout, "warning: {warning}"))?;
             problems.iter().try_for_each(|problem| writeln!(stdout, "problem: {problem}"))?;
-            if problems.is_empty() && flags.config.is_empty() {
+            if problems.is_empty() && misses_file {
                 writeln!(stdout, "no file was read; the environment and the flags have no problem")?;
             } else if problems.is_empty() {
                 writeln!(stdout, "the configuration is valid")?;

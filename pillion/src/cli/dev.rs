@@ -121,7 +121,10 @@ impl Arguments {
             settings.metrics = chosen.metrics;
             settings.logs = chosen.logs;
         };
-        process::run_adjusted(Kind::Conversation, None, adjust, self.run(view.as_ref()))
+        process::run_adjusted(Kind::Conversation, None, adjust, async {
+            super::project::log_unread_file();
+            self.run(view.as_ref()).await
+        })
     }
 
     /// The folder of `.pillion-dev`; `None` if the addresses are temporary.
@@ -136,9 +139,6 @@ impl Arguments {
 
     async fn run(mut self, view: Option<&TraceView>) -> Result<()> {
         let stop = signals::stop_on_signal()?;
-        if super::project::has_unread_file() {
-            tracing::warn!("{}", super::project::UNREAD);
-        }
         let traces = view.map(TraceView::store);
         let state_parent = self.state_parent().map(Path::to_owned);
         let kept = self.broker.data_dir.take();

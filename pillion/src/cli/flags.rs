@@ -6,7 +6,8 @@ use anyhow::Result;
 use clap::{Arg, Args};
 
 use super::cluster::BOOTSTRAP_ALIASES;
-use crate::config::{self, Configuration, Layers, Parts, Process};
+use super::project;
+use crate::config::{self, Configuration, ConfigurationError, Layers, Parts, Process};
 
 const EVERYTHING: Parts = Parts { broker: true, connector: true };
 
@@ -26,6 +27,18 @@ pub(super) struct ConfigurationFlags {
 }
 
 impl ConfigurationFlags {
+    /// Adds the folder's unread file if `pillion run` would fail without it. `read` reads the flags as that command does.
+    pub(super) fn add_project_file_if_needed(&mut self, read: impl Fn(&Self) -> Result<(), ConfigurationError>) {
+        let Some(error) = project::has_unread_file().then(|| read(self).err()).flatten() else { return };
+        self.config.push(project::FILE.into());
+        // The file's own mistakes are reported if nothing else names a database.
+        if error.lacks_only_database || read(self).is_ok() {
+            project::note_read_as_fallback();
+        } else {
+            self.config.pop();
+        }
+    }
+
     /// Puts file, environment and flags on top of each other; `add_flags` adds those of the command itself.
     pub(super) fn read(&self, parts: Parts, add_flags: impl FnOnce(&mut Layers)) -> Result<Configuration> {
         Ok(Configuration::read(self.layers(parts, add_flags), parts)?)

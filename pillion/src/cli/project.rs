@@ -15,10 +15,8 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use pillion_console::internal::problems::commands;
 
-use super::flags::ConfigurationFlags;
-use super::process::Kind;
 use super::text::escaped;
-use crate::config::{self, ConfigurationError};
+use crate::config;
 
 pub(super) const FILE: &str = "pillion.toml";
 /// The folder in which `pillion dev` keeps its lock and the URLs of its databases.
@@ -199,28 +197,22 @@ pub(super) fn has_unread_file() -> bool {
     IS_UNREAD.load(Ordering::Relaxed)
 }
 
-/// Adds the folder's unread file to `flags` if `pillion run` would fail without it. `read` reads them as that command does.
-pub(super) fn add_if_needed(
-    flags: &mut ConfigurationFlags,
-    read: impl Fn(&ConfigurationFlags) -> Result<(), ConfigurationError>,
-) {
-    let Some(error) = has_unread_file().then(|| read(flags).err()).flatten() else { return };
-    flags.config.push(FILE.into());
-    // The file's own mistakes are reported if nothing else names a database.
-    if !error.lacks_only_database && read(flags).is_err() {
-        flags.config.pop();
-        return;
-    }
+/// Notes that the command reads the folder's file after all.
+pub(super) fn note_read_as_fallback() {
     IS_UNREAD.store(false, Ordering::Relaxed);
     SERVICE_FILE.get_or_init(|| FILE.to_owned());
     commands::set_files(&[FILE.to_owned()]);
 }
 
-/// Logs the file that a service has read without `--config`, or has left unread.
-pub(super) fn log_file(kind: Kind) {
-    if kind == Kind::Service && has_unread_file() {
+/// Warns if a service has left the folder's file unread.
+pub(super) fn log_unread_file() {
+    if has_unread_file() {
         tracing::warn!("{UNREAD}");
     }
+}
+
+/// Logs the file that a service has read without `--config`.
+pub(super) fn log_file() {
     if let Some(file) = SERVICE_FILE.get() {
         tracing::info!(file, "using the project's configuration");
     }

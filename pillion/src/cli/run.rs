@@ -5,7 +5,6 @@ use clap::Args;
 
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
-use super::project;
 use crate::config::{Configuration, Parts};
 use crate::{sidecar, signals};
 
@@ -48,7 +47,7 @@ impl Arguments {
             });
             Configuration::read(layers, parts)
         };
-        project::add_if_needed(&mut flags, |flags| read_from(flags).map(drop));
+        flags.add_project_file_if_needed(|flags| read_from(flags).map(drop));
         let read = move || -> Result<Configuration> { Ok(read_from(&flags)?) };
         let configuration = read()?;
         let level = configuration.log_level.clone();

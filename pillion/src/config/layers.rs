@@ -297,6 +297,12 @@ impl Layers {
         }
     }
 
+    /// Whether no layer has a setting.
+    pub(crate) fn is_empty(&self) -> bool {
+        let Said { plain, named, subscriptions, of_broker, .. } = &self.said;
+        plain.is_empty() && named.is_empty() && subscriptions.is_empty() && of_broker.is_empty()
+    }
+
     fn note_doubt(&mut self, key: &str, value: &str, origin: &Origin) {
         self.doubts.remove(key);
         let Some(own) = own_key(key) else { return };

@@ -19,7 +19,6 @@ use crate::api::network::listener::{BoundListener, Listener};
 use crate::api::network::session::{ConnectionId, Session};
 use crate::api::replica_set::admit_connection;
 use crate::config::SecurityProtocol;
-use crate::security::Principal;
 use crate::security::authentication::ListenerSecurity;
 use crate::state::BrokerState;
 
@@ -128,14 +127,7 @@ impl Accept {
         };
         let (broker, resources) = (Arc::clone(&self.broker), Arc::clone(&self.resources));
         let (id, listener) = (ConnectionId::next(), Arc::clone(&self.listener));
-        let session = Session {
-            id,
-            listener,
-            peer,
-            principal: Principal::Anonymous,
-            reads_whole_log: Arc::default(),
-            is_own_client: Arc::default(),
-        };
+        let session = Session::anonymous(id, listener, peer);
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&broker.metrics));
         let (security, began) = (Arc::clone(&self.security), self.began);
         // Boxed, so that an established connection does not keep the memory of its login.

@@ -35,3 +35,11 @@ pub(crate) struct Session {
     /// Whether the client is pillion's command line, console or client library, by its ApiVersions request.
     pub(crate) is_own_client: Arc<AtomicBool>,
 }
+
+impl Session {
+    /// The session of a connection that has just been accepted.
+    pub(crate) fn anonymous(id: ConnectionId, listener: Arc<Listener>, peer: SocketAddr) -> Self {
+        let (reads_whole_log, is_own_client) = Default::default();
+        Self { id, listener, peer, principal: Principal::Anonymous, reads_whole_log, is_own_client }
+    }
+}

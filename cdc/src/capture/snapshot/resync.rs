@@ -54,9 +54,18 @@ impl Snapshotter {
         }
     }
 
+    /// Takes the number of partitions that get a change's records. Only a truncate has another number than 1.
+    pub(crate) fn note_truncate(&mut self, oid: u32, partitions: i32) {
+        match partitions {
+            0 => self.mark_stale(oid, Cause::Truncated),
+            1 => {}
+            _ => self.truncated_in_several_partitions(oid),
+        }
+    }
+
     /// Several partitions get a record of the table's truncate. A sink empties its copy at each of them, and may thereby remove
     /// newer rows of another partition, so the rows are published again.
-    pub(crate) fn truncated_in_several_partitions(&mut self, oid: u32) {
+    fn truncated_in_several_partitions(&mut self, oid: u32) {
         let Some(table) = self.tables.get(&oid).filter(|_| self.options.owes_truncates) else { return };
         tracing::warn!(
             table = %table.name,

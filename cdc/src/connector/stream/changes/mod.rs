@@ -20,7 +20,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use super::reader::Reader;
 use super::writer::Writer;
-use crate::capture::snapshot::{Cause, Snapshotter};
+use crate::capture::snapshot::Snapshotter;
 use crate::capture::{CONTEXT_PREFIX, Transaction};
 use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::connector::error::Ended;
@@ -293,13 +293,8 @@ impl<'a> ChangeHandler<'a> {
                     self.horizon.is_some_and(|horizon| transaction_id.wrapping_sub(horizon).cast_signed() < 0);
                 let is_sent = self.snapshots.update(|snapshotter| {
                     let cause = vanished::find(self.config, snapshotter, target, described, (is_reflected, &change));
-                    cause
-                        .into_iter()
-                        .chain((partitions == 0).then_some(Cause::Truncated))
-                        .for_each(|cause| snapshotter.mark_stale(oid, cause));
-                    if partitions > 1 {
-                        snapshotter.truncated_in_several_partitions(oid);
-                    }
+                    cause.into_iter().for_each(|cause| snapshotter.mark_stale(oid, cause));
+                    snapshotter.note_truncate(oid, partitions);
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
                 });
                 if is_sent {
