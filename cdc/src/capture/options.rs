@@ -232,6 +232,7 @@ impl CaptureOptions {
         }
         if name == "skipped.operations" {
             self.snapshot.keeps_removed_rows = value.contains('t');
+            self.snapshot.skips_deletes = value.contains('d');
         }
         let result = self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)));
         self.snapshot.owes_truncates = self.publishes_truncates() && !self.truncates_every_partition;
@@ -356,6 +357,18 @@ impl CaptureOptions {
     /// Whether every row gets a record when it is first read, created or deleted.
     pub(crate) fn publishes_all_rows(&self) -> bool {
         self.snapshot.reads_tables() && !self.skips("c") && !self.skips("d")
+    }
+
+    /// The fix, if a truncate would need its record even in a compacted topic, which refuses records without a key.
+    pub(crate) fn keyless_truncate_fix(&self) -> Option<&'static str> {
+        if !self.publishes_truncates() {
+            return None;
+        }
+        if self.truncates_every_partition {
+            return Some("remove truncate.event.mode");
+        }
+        // Deletes can replace the record only if every row has its records.
+        (!self.publishes_all_rows()).then_some("add t to skipped.operations")
     }
 
     /// The number of partitions, from the first, that get a truncate's record. With none, the rows get deletes instead.

@@ -136,12 +136,39 @@ async fn a_truncate_keeps_its_records_and_is_followed_by_the_rows_where_deletes_
             setup.broker.cli("topic records delete --before end").arg(TOPIC).succeed().await?;
         }
         setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
-        until_logged(&running, if cause == "retention" { "retention has removed records" } else { FRESH }).await?;
+        let report = if cause == "retention" { "retention has removed records" } else { "may have lost rows" };
+        until_logged(&running, report).await?;
 
         let is_repeat = |value: &Value| value["op"] == "r" && value["after"]["name"] == "b";
         let repeats = setup.records().await?.iter().filter(|(.., value)| is_repeat(value)).count();
         assert_eq!((setup.count("t").await?, repeats), (3, 2), "{cause}");
+
+        // The report survives a restart, and ends only when the rows are published on request.
+        if cause != "retention" {
+            running.terminate().await?;
+            running = setup.stream().await?;
+            until_logged(&running, report).await?;
+            assert!(!running.log().contains(FRESH), "{cause}");
+            setup.command("cdc resync").succeed().await?;
+            until_logged(&running, FRESH).await?;
+            assert_eq!(setup.records().await?.iter().filter(|(.., value)| is_repeat(value)).count(), 4, "{cause}");
+        }
         running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_fails_if_a_compacted_topic_would_get_a_truncates_record() -> Result<()> {
+    let compacted = ["skipped.operations=none", "topic.creation.default.cleanup.policy=compact"];
+    for (setting, is_refused) in [
+        ("snapshot.mode=initial", false),
+        ("snapshot.mode=no_data", true),
+        ("truncate.event.mode=every-partition", true),
+    ] {
+        let setup = Setup::new(ITEMS, &[&compacted[..], &[setting]].concat()).await?;
+        let output = setup.command("doctor").output().await?.1;
+        assert_eq!(output.contains("refuses records without a key"), is_refused, "{setting}: {output}");
     }
     Ok(())
 }

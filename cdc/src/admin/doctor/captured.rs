@@ -105,9 +105,8 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
     let mut topics = Vec::new();
     for table in &tables.catalog.tables {
         let keyless = match captured::key(config, &tables, table).is_empty() {
-            true => Some("its table has no key. Name one in message.key.columns"),
-            false => (options.publishes_truncates() && options.truncates_every_partition)
-                .then_some("truncate events have none. Remove truncate.event.mode"),
+            true => Some("its table has no key. Name one in message.key.columns".to_owned()),
+            false => options.keyless_truncate_fix().map(|fix| format!("truncate events have none: {fix}")),
         };
         let is_refused = is_first_start && is_named(&config.tables, table.name());
         let verdict = if is_refused { Verdict::Failed } else { Verdict::Warning };
@@ -118,7 +117,7 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
     topics.extend(options.heartbeat_interval.map(|_| (options.heartbeat_topic(), None)));
     let mut findings = Vec::new();
     for (topic, keyless) in &topics {
-        let finding = check_topic(client, config, topic, *keyless).await;
+        let finding = check_topic(client, config, topic, keyless.as_ref()).await;
         findings.extend(finding.filter(|finding| !findings.contains(finding)));
     }
     if findings.is_empty() {
@@ -147,7 +146,7 @@ async fn check_topic(
     client: &KafkaClient,
     config: &ConnectorConfig,
     topic: &str,
-    keyless: Option<(&str, Verdict)>,
+    keyless: Option<&(String, Verdict)>,
 ) -> Option<Finding> {
     let (admin, is_compacting) =
         (client.admin(), |name: &str, value: &str| name == "cleanup.policy" && value.contains("compact"));
@@ -172,7 +171,7 @@ async fn check_topic(
         let message = format!(
             "topic {topic} is compacted and refuses records without a key, but {reason}, or use cleanup.policy=delete"
         );
-        Finding { check: Check::Topics, verdict, message }
+        Finding { check: Check::Topics, verdict: *verdict, message }
     })
 }
 

@@ -35,6 +35,8 @@ pub(crate) struct SnapshotOptions {
     pub(super) resync_bytes_max: u64,
     /// Whether the user has listed `t` in `skipped.operations`.
     pub(crate) keeps_removed_rows: bool,
+    /// Whether `skipped.operations` has `d`.
+    pub(crate) skips_deletes: bool,
     /// Whether the user has asked for truncates, so that one without a record needs deletes whatever `resync.mode` says.
     pub(crate) owes_truncates: bool,
 }

@@ -241,6 +241,10 @@ impl Snapshotter {
             self.state.note(oid, |notes| notes.work = Some(Work::Deletes));
         }
         let cause = self.state.stale().get(&oid).map(|stale| stale.0);
+        // Pillion cannot know when a sink has read every partition's truncate, so the repeated rows may have come too early.
+        let lacks_deletes = self.options.skips_deletes || !self.options.reads_tables();
+        let is_incomplete = lacks_deletes && cause.is_some_and(|cause| self.is_owed(cause));
+        let hold = hold.or(is_incomplete.then_some(Hold::IncompleteTruncate));
         self.set_stale(oid, cause.zip(hold).map(|(cause, hold)| Stale(cause, Stage::Held(hold))));
     }
 

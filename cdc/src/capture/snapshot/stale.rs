@@ -74,6 +74,9 @@ pub(crate) enum Hold {
     Encoding,
     Unreadable,
     Retention,
+    /// A truncate for which the options allow no complete deletes. A restart finds this reason again.
+    #[serde(rename(serialize = "mode"))]
+    IncompleteTruncate,
 }
 
 /// Why a table's records may differ from its rows.
@@ -193,6 +196,9 @@ impl Stale {
             Stage::Held(Hold::Unreadable) => missing(
                 "the connector may not read the topic",
                 &format!("Allow READ on it, as `pillion acl grant USER --connector` does, and run {resync}"),
+            ),
+            Stage::Held(Hold::IncompleteTruncate) => format!(
+                "With snapshot.mode=no_data or skipped deletes, deletes cannot replace the truncate. If the topic has several partitions, a sink that was behind may have lost rows. Let it catch up and run {resync}, {accept}"
             ),
             Stage::Held(Hold::Retention) => missing(
                 "retention has removed records from the topic",

@@ -183,17 +183,10 @@ pub(super) fn table_problem(ended: Ended) -> Result<String, Ended> {
 }
 
 /// The cause and the fix, if the table's topic gets records without a key.
-fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<&'static str> {
+fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<String> {
     let columns: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     if config.capture.key_columns(&table.name, &columns, default_key(&table.details)).is_empty() {
-        return Some("The table has no key: add a primary key, set message.key.columns");
+        return Some("The table has no key: add a primary key, set message.key.columns".to_owned());
     }
-    if !config.capture.publishes_truncates() {
-        return None;
-    }
-    if config.capture.truncates_every_partition {
-        return Some("Truncate events have none: remove truncate.event.mode");
-    }
-    // Deletes can replace those events only if every row has its records.
-    (!config.capture.publishes_all_rows()).then_some("Truncate events have none: add t to skipped.operations")
+    config.capture.keyless_truncate_fix().map(|fix| format!("Truncate events have none: {fix}"))
 }
