@@ -61,7 +61,8 @@ pub async fn scheduled_rows(config: &ConnectorConfig, term: Term<'_>) -> Result<
     let fields = format!(", {}", time_and_error("deliver_at"));
     let further = crate::schedule::further_tables(control.client(), config).await.unwrap_or_default();
     let mut rows = Vec::new();
-    let further = Vec::from_iter(further.iter().map(|(other, _)| other).filter(|other| *other != table));
+    let readable = further.iter().filter(|(other, own)| other != table && !own.kafka.schedule.is_untrusted);
+    let further = Vec::from_iter(readable.map(|(other, _)| other));
     for table in [vec![table], further].concat() {
         let term = Term { limit: term.limit - rows.len(), ..term };
         rows.extend(select(&control, config, table, term, &fields, "ORDER BY deliver_at, seq").await?);

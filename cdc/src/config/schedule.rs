@@ -17,6 +17,8 @@ pub(crate) struct ScheduleOptions {
     pub(crate) poll_interval: Duration,
     /// Whether a missing table counts as an empty one.
     pub(crate) is_optional: bool,
+    /// Whether an isolated service owns the table, which is then reported and never queried.
+    pub(crate) is_untrusted: bool,
 }
 
 type Row = Setting<ScheduleOptions, ConfigError>;
@@ -43,6 +45,7 @@ impl Default for ScheduleOptions {
             outbox: None,
             poll_interval: Duration::ZERO,
             is_optional: false,
+            is_untrusted: false,
         })
     }
 }

@@ -48,7 +48,7 @@ pub async fn timers(config: &ConnectorConfig, key: &str, limit: usize) -> Result
     let route = TopicRoute::new(&config.router.topic_regex, &config.router.topic_replacement).map_err(reason)?;
     let control = Control::connect(&config.postgres).await.map_err(reason)?;
     let mut timers = Vec::new();
-    for status in tables {
+    for status in tables.into_iter().filter(|status| !super::unconfigured::is_refused(status)) {
         if config.kafka.schedule.is_optional && !exists(control.client(), &status.table).await? {
             continue;
         }

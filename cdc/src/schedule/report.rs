@@ -88,6 +88,10 @@ fn findings((status, warnings): (ScheduleStatus, Vec<String>)) -> Vec<Diagnosis>
 /// The table's state, and the warnings about it. Changes nothing.
 async fn examine(client: &Client, config: &ConnectorConfig, table: &TableName) -> (ScheduleStatus, Vec<String>) {
     let (mut status, mut warnings) = (ScheduleStatus::new(table.clone()), Vec::new());
+    if let Err(error) = unconfigured::check_owner(table, config) {
+        status.error = Some(reason(&error));
+        return (status, warnings);
+    }
     let counted = count(client, config, &mut status).await;
     let checked = async {
         let mut plan = Plan::load(client, config, table, &mut Destination::new(config)).await?;

@@ -143,6 +143,7 @@ impl Scheduler {
 
     /// The connection is kept only after a success: the next one may reach another server.
     async fn step(&mut self, connection: &mut Option<Control>) -> Result<(), ScheduleError> {
+        unconfigured::check_owner(&self.status.table, &self.config)?;
         let control = connected(connection.take(), &self.config).await?;
         let (client, started) = (control.client(), Instant::now());
         let released = if started >= self.release_at { self.release_if_publishing(client).await } else { Ok(()) };

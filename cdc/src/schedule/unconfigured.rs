@@ -9,12 +9,14 @@ use super::report;
 use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
 use crate::config::ConnectorConfig;
 use crate::postgres::{Client, Control, TableName};
-use crate::setup::scheduled::{DESTINATION, MARKER};
+use crate::setup::scheduled::{DESTINATION, MARKER, ScheduleError};
 use crate::status::ScheduleStatus;
 
 const STATE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+/// The start of the error for a table that must not be queried.
+const UNTRUSTED: &str = "an isolated service owns";
 
 /// Logs such a table once the connector publishes, and then at intervals. It holds no connection in between.
 pub(super) async fn watch(config: ConnectorConfig) -> Infallible {
@@ -64,24 +66,37 @@ pub(crate) async fn further_tables(
     };
     let further =
         all.iter().filter(|(table, outbox)| selector.matches(outbox) && !is_own(table) && !may_be_archive(outbox));
-    let (ignored, further): (Vec<_>, Vec<_>) = further.partition(|(table, _)| untrusted.contains(table));
-    if let Some((table, _)) = ignored.first() {
-        tracing::warn!(
-            %table,
-            "a table of scheduled events is ignored, because an isolated service owns it. If it is genuine, make the administrator its owner"
-        );
-    }
-    let tables = further.into_iter().cloned().map(|(table, outbox)| {
+    let tables = further.cloned().map(|(table, outbox)| {
         let mut config = config.clone();
         (config.kafka.schedule.outbox, config.kafka.schedule.is_optional) = (Some(outbox), true);
+        config.kafka.schedule.is_untrusted = untrusted.contains(&table);
         (table, config)
     });
     Some(tables.collect())
 }
 
-/// The state of the first such table. Other checks report a failing database.
+/// Refuses a table whose owner's code must not run as pillion's role. Call it before any query of a further table.
+pub(super) fn check_owner(table: &TableName, config: &ConnectorConfig) -> Result<(), ScheduleError> {
+    if !config.kafka.schedule.is_untrusted {
+        return Ok(());
+    }
+    Err(ScheduleError::NotReady(format!(
+        "{UNTRUSTED} {table}, so pillion does not read it. Make the administrator its owner only if it is a table \
+         that runs none of the service's code. Otherwise drop it, or remove its comment"
+    )))
+}
+
+/// Whether [`check_owner`] has refused the table.
+pub(super) fn is_refused(status: &ScheduleStatus) -> bool {
+    status.error.as_ref().is_some_and(|error| error.starts_with(UNTRUSTED))
+}
+
+/// The state of the first table that `schedule.table` should name. Other checks report a failing database.
 pub(super) async fn find(client: &Client, config: &ConnectorConfig) -> Option<ScheduleStatus> {
     let (table, own) = further_tables(client, config).await?.into_iter().next()?;
+    if let Err(error) = check_owner(&table, &own) {
+        return Some(ScheduleStatus { error: Some(error.to_string()), ..ScheduleStatus::new(table) });
+    }
     let outbox = own.kafka.schedule.outbox?;
     let error = format!(
         "table {table} holds scheduled events for {outbox}, but schedule.table is not set. Set schedule.table={table} for the connector and its commands"

@@ -4,7 +4,7 @@ use anyhow::Result;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
 
-use super::{Project, SERVICES, TEN_SLOTS, new_server};
+use super::{Project, SERVICES, TEN_SLOTS, new_server, until_problems};
 
 /// A function that records its caller, and what a service can attach it to without owning pillion's objects: better matches
 /// for built-in functions, and relations that look like pillion's.
@@ -86,8 +86,14 @@ async fn an_isolated_service_sends_and_receives_but_cannot_run_code_as_another_r
     orders.batch_execute(&format!("{} VALUES ('order', 'k', 'Placed', '1')", super::INSERT)).await?;
     project.assert_delivered(&running, 1).await?;
     assert_eq!(payments.query("SELECT FROM pillion.received_events_take()", &[]).await?.len(), 1);
+    // The imitation could also be a genuine table, whose events would otherwise wait unnoticed.
+    let ignored = "an isolated service owns public.later";
+    until_problems(&running, |problems| problems.contains(ignored)).await?;
+    let timers = running.get("/api/connector/timers?name=payments").await?.body;
+    assert_eq!(timers["events"], serde_json::json!([]), "{timers}");
     // Doctor and the setup inspect the whole database.
-    project.command("doctor").output().await?;
+    let diagnosis = project.command("doctor").output().await?.1;
+    assert!(diagnosis.contains(ignored), "{diagnosis}");
     project.command("backup now").succeed().await?;
     set_up(&project).await?;
     let callers: Option<String> = payments
