@@ -138,11 +138,11 @@ fn retention() -> Parser<Option<Duration>> {
     })
 }
 
-/// Java clients disable the timeout with -1, and librdkafka with 0.
 fn routed_partitions() -> Parser<Option<usize>> {
     pillion_settings::number(0..=i32::MAX.into()).expecting("a number of partitions, or -1 for no limit").or_none("-1")
 }
 
+/// Java clients disable the timeout with -1, and librdkafka with 0.
 fn idle_time() -> Parser<Option<Duration>> {
     Parser::new(Long, "milliseconds, or -1 for never", |text| if text == "-1" { Some(0) } else { text.parse().ok() })
         .map(|millis: u64| (millis > 0).then(|| Duration::from_millis(millis)))

@@ -17,8 +17,9 @@ const REFUSAL_TIME: Duration = Duration::from_secs(1);
 const FIX: &str = "If rows have named topics by mistake, delete those with `pillion topic delete TOPIC`";
 
 pub(super) struct TopicRoom {
-    /// The fixed start of the names that the router produces.
+    /// The fixed start and end of the names that the router produces.
     prefix: String,
+    suffix: String,
     /// `max.routed.partitions`.
     partitions_max: Option<usize>,
     has_dead_letters: bool,
@@ -38,21 +39,23 @@ impl TopicRoom {
     pub(super) fn of(config: &ConnectorConfig) -> Option<Self> {
         let (partitions_max, has_dead_letters) =
             (config.kafka.routed_partitions_max, config.on_error == OnError::DeadLetter);
-        let prefix = config.router.topic_replacement.split(['$', '\\']).next().unwrap_or_default().to_owned();
+        let (prefix, suffix) = fixed_ends(&config.router.topic_replacement);
         let is_checked = !config.capture.is_enabled() && (has_dead_letters || partitions_max.is_some());
-        is_checked.then_some(Self { prefix, partitions_max, has_dead_letters, refusal: None })
+        is_checked.then_some(Self { prefix, suffix, partitions_max, has_dead_letters, refusal: None })
     }
 
     pub(super) fn judge(&self, topics: &[TopicListing]) -> Room {
-        let partitions = |prefix: &str| -> usize {
-            let counted = topics.iter().filter(|topic| topic.name.starts_with(prefix) && !topic.name.starts_with("__"));
+        let partitions = |prefix: &str, suffix: &str| -> usize {
+            let is_counted = |name: &str| name.starts_with(prefix) && name.ends_with(suffix) && !name.starts_with("__");
+            let counted = topics.iter().filter(|topic| is_counted(&topic.name));
             counted.map(|topic| usize::try_from(topic.partitions).unwrap_or(0)).sum()
         };
-        let (prefix, routed) = (&self.prefix, partitions(&self.prefix));
+        let Self { prefix, suffix, .. } = self;
+        let routed = partitions(prefix, suffix);
         let refusal = self.partitions_max.filter(|limit| routed >= *limit).map(|limit| {
-            format!("the topics named {prefix}* have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting")
+            format!("the topics named {prefix}*{suffix} have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting")
         });
-        Room { refusal, needs_dead_letter_topic: self.has_dead_letters && partitions("") >= CROWDED_PARTITIONS }
+        Room { refusal, needs_dead_letter_topic: self.has_dead_letters && partitions("", "") >= CROWDED_PARTITIONS }
     }
 
     /// The error for `topic`, if another topic has just been refused.
@@ -74,6 +77,13 @@ impl TopicRoom {
     }
 }
 
+/// The text before the first group of a template for topic names, and after its last group if that has braces.
+fn fixed_ends(template: &str) -> (String, String) {
+    let prefix = template.split(['$', '\\']).next().unwrap_or_default();
+    let suffix = template.rsplit_once('}').map(|(_, end)| end).filter(|end| !end.contains(['$', '\\']));
+    (prefix.to_owned(), suffix.unwrap_or_default().to_owned())
+}
+
 /// The cause and the fix, if the cluster has refused a topic for its number of partitions. Other policies have the same code,
 /// and concern the connector's settings instead of a row.
 pub(super) fn partition_limit(error: &PublishError) -> Option<String> {
@@ -93,14 +103,18 @@ mod tests {
     use super::*;
 
     fn room(partitions_max: Option<usize>, topics: &[(&str, i32)]) -> Room {
+        room_of("outbox.event.${routedByValue}", partitions_max, topics)
+    }
+
+    fn room_of(template: &str, partitions_max: Option<usize>, topics: &[(&str, i32)]) -> Room {
         let listing = |&(name, partitions): &(&str, i32)| TopicListing {
             name: name.to_owned(),
             topic_id: uuid::Uuid::nil(),
             is_internal: false,
             partitions,
         };
-        let room =
-            TopicRoom { prefix: "outbox.event.".to_owned(), partitions_max, has_dead_letters: true, refusal: None };
+        let (prefix, suffix) = fixed_ends(template);
+        let room = TopicRoom { prefix, suffix, partitions_max, has_dead_letters: true, refusal: None };
         room.judge(&Vec::from_iter(topics.iter().map(listing)))
     }
 
@@ -109,6 +123,14 @@ mod tests {
         let topics = [("outbox.event.a", 3), ("outbox.event.b", 3), ("other", 5), ("__consumer_offsets", 50)];
         assert_eq!(room(Some(7), &topics), Room { refusal: None, needs_dead_letter_topic: false });
         assert!(room(Some(6), &topics).refusal.unwrap().contains("have 6 partitions, and max.routed.partitions is 6"));
+    }
+
+    #[test]
+    fn a_template_with_a_fixed_end_does_not_count_other_teams_topics() {
+        let topics = [("order.events", 3), ("clicks", 900)];
+        assert_eq!(room_of("${routedByValue}.events", Some(800), &topics).refusal, None);
+        assert!(room_of("${routedByValue}.events", Some(3), &topics).refusal.unwrap().contains("*.events have 3"));
+        assert_eq!(fixed_ends("a.${one}.$2"), ("a.".to_owned(), String::new()));
     }
 
     #[test]
