@@ -32,12 +32,14 @@ impl StoredState {
         self.state.is_busy(table.details.oid) && scan_index(table).is_some()
     }
 
-    pub(super) fn stale<'a>(&'a self, tables: &'a [CapturedTable]) -> impl Iterator<Item = (&'a TableName, Staleness)> {
+    pub(super) fn stale<'a>(
+        &'a self,
+        config: &'a ConnectorConfig,
+        tables: &'a [CapturedTable],
+    ) -> impl Iterator<Item = (&'a TableName, Staleness)> {
         tables.iter().filter_map(|table| {
-            Some((
-                &table.name,
-                self.state.stale().get(&table.details.oid)?.describe(&table.name, scan_index(table).is_some()),
-            ))
+            let stale = self.state.stale().get(&table.details.oid)?;
+            Some((&table.name, stale.describe(&table.name, scan_index(table).is_some(), &config.capture.snapshot)))
         })
     }
 }

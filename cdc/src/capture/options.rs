@@ -236,6 +236,7 @@ impl CaptureOptions {
         }
         let result = self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)));
         self.snapshot.owes_truncates = self.publishes_truncates() && !self.truncates_every_partition;
+        self.snapshot.needs_keyless_records = self.keyless_truncate_fix().is_some();
         result
     }
 

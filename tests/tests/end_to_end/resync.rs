@@ -136,7 +136,7 @@ async fn a_truncate_keeps_its_records_and_is_followed_by_the_rows_where_deletes_
             setup.broker.cli("topic records delete --before end").arg(TOPIC).succeed().await?;
         }
         setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
-        let report = if cause == "retention" { "retention has removed records" } else { "may have lost rows" };
+        let report = "may have lost rows";
         until_logged(&running, report).await?;
 
         let is_repeat = |value: &Value| value["op"] == "r" && value["after"]["name"] == "b";

@@ -128,7 +128,10 @@ pub async fn until_resynchronized(
         catch_up(&control, config, wait).await?;
         let stored = StoredState::read(&control, config).await.map_err(AuditError::Cluster)?;
         if !listed.iter().any(|table| stored.is_busy(table)) {
-            return Ok(stored.stale(&listed).map(|(table, stale)| format!("{table}: {}", stale.reason)).collect());
+            return Ok(stored
+                .stale(config, &listed)
+                .map(|(table, stale)| format!("{table}: {}", stale.reason))
+                .collect());
         }
         sleep(RETRY_DELAY).await;
     }

@@ -125,7 +125,7 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
     }
     // Another check reports progress that cannot be read.
     if let Ok(stored) = StoredState::read(&control, config).await {
-        for (table, Staleness { state, reason }) in stored.stale(&captured::list(config, &tables)) {
+        for (table, Staleness { state, reason }) in stored.stale(config, &captured::list(config, &tables)) {
             let message = match state {
                 StaleState::Resynchronizing => format!("table {table} is being resynchronized: {reason}"),
                 _ => format!("the records of table {table} may differ from its rows: {reason}"),

@@ -37,6 +37,8 @@ pub(crate) struct SnapshotOptions {
     pub(crate) keeps_removed_rows: bool,
     /// Whether `skipped.operations` has `d`.
     pub(crate) skips_deletes: bool,
+    /// Whether a truncate needs its record, which a compacted topic would refuse.
+    pub(crate) needs_keyless_records: bool,
     /// Whether the user has asked for truncates, so that one without a record needs deletes whatever `resync.mode` says.
     pub(crate) owes_truncates: bool,
 }

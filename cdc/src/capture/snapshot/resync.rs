@@ -287,7 +287,8 @@ impl Snapshotter {
 
     pub(super) fn announce_stale(&mut self, oid: u32) {
         let Some(table) = self.tables.get(&oid) else { return };
-        let staleness = self.state.stale().get(&oid).map(|stale| stale.describe(&table.name, self.has_key(oid)));
+        let staleness =
+            self.state.stale().get(&oid).map(|stale| stale.describe(&table.name, self.has_key(oid), &self.options));
         self.notify(oid, Notice::Stale(staleness));
     }
 }

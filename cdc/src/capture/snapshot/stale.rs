@@ -2,10 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::SnapshotOptions;
 use crate::postgres::TableName;
 
 /// The cause and the fix for a table that cannot be snapshotted.
 pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
+
+/// The warning after a truncate whose record may be in several partitions.
+const LAGGING_SINKS: &str = "If a truncate went to several partitions, a sink that was behind may have lost rows, and so may a new one. Let every sink catch up before you resynchronize";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stale(pub(crate) Cause, pub(crate) Stage);
@@ -162,7 +166,7 @@ impl Stale {
     }
 
     /// The state for people. `has_key`: whether a snapshot can read the table.
-    pub(crate) fn describe(self, table: &TableName, has_key: bool) -> Staleness {
+    pub(crate) fn describe(self, table: &TableName, has_key: bool, options: &SnapshotOptions) -> Staleness {
         let (Stale(cause, stage), resync) = (self, format!("`pillion cdc resync {table}`"));
         let accept = format!("or accept that with `pillion cdc resync --dismiss {table}`");
         let missing = |reason: &str, fix: &str| format!("Deletes may be missing, because {reason}. {fix}, {accept}");
@@ -195,16 +199,83 @@ impl Stale {
             ),
             Stage::Held(Hold::Unreadable) => missing(
                 "the connector may not read the topic",
-                &format!("Allow READ on it, as `pillion acl grant USER --connector` does, and run {resync}"),
+                &format!(
+                    "Allow READ on it, as `pillion acl grant USER --connector --topic-prefix PREFIX` does, and run {resync}"
+                ),
             ),
-            Stage::Held(Hold::IncompleteTruncate) => format!(
-                "With snapshot.mode=no_data or skipped deletes, deletes cannot replace the truncate. If the topic has several partitions, a sink that was behind may have lost rows. Let it catch up and run {resync}, {accept}"
-            ),
-            Stage::Held(Hold::Retention) => missing(
-                "retention has removed records from the topic",
-                &format!("Set its cleanup.policy=compact, run {resync} and rebuild its consumers"),
-            ),
+            Stage::Held(Hold::IncompleteTruncate) => {
+                missing("snapshot.mode=no_data or skipped.operations withholds some records", &format!("Run {resync}"))
+            }
+            Stage::Held(Hold::Retention) => {
+                missing("retention has removed records from the topic", &retention_fix(options, &resync))
+            }
         };
+        let next = if self.may_follow_truncate_records(options) { format!("{LAGGING_SINKS}. {next}") } else { next };
         Staleness { state: StaleState::Reported, reason: format!("{}. {next}", cause.text()) }
+    }
+
+    /// Whether the table is held for a reason that also puts a truncate's record into every partition.
+    fn may_follow_truncate_records(self, options: &SnapshotOptions) -> bool {
+        let Stale(Cause::Truncated | Cause::Request, Stage::Held(hold)) = self else { return false };
+        let prevents_deletes = matches!(
+            hold,
+            Hold::IncompleteTruncate | Hold::Retention | Hold::Unreadable | Hold::NotUnique | Hold::Skipped
+        );
+        options.owes_truncates && prevents_deletes
+    }
+}
+
+/// The advice for a topic whose expired records hide the keys of removed rows.
+fn retention_fix(options: &SnapshotOptions, resync: &str) -> String {
+    if options.needs_keyless_records {
+        format!(
+            "A compacted topic would refuse this connector's truncates. Run {resync} and remove such rows from your copies"
+        )
+    } else if options.owes_truncates {
+        // A rebuilt sink would read the earlier truncates again.
+        format!("Set its cleanup.policy=compact and run {resync}")
+    } else {
+        format!("Set its cleanup.policy=compact, run {resync} and rebuild its consumers")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::capture::CaptureOptions;
+
+    fn advice(settings: &[(&str, &str)], cause: Cause, hold: Hold) -> String {
+        let mut options = CaptureOptions::default();
+        for (name, value) in settings {
+            options.set(name, value).unwrap().unwrap();
+        }
+        Stale(cause, Stage::Held(hold)).describe(&"public.items".parse().unwrap(), true, &options.snapshot).reason
+    }
+
+    #[test]
+    fn every_report_after_a_truncates_records_says_that_sinks_must_catch_up() {
+        for hold in [Hold::IncompleteTruncate, Hold::Retention, Hold::Unreadable, Hold::NotUnique, Hold::Skipped] {
+            for cause in [Cause::Truncated, Cause::Request] {
+                let text = advice(&[("skipped.operations", "none")], cause, hold);
+                assert!(text.contains(LAGGING_SINKS) && !text.contains("rebuild its"), "{text}");
+                assert!(!advice(&[], cause, hold).contains(LAGGING_SINKS));
+            }
+        }
+    }
+
+    #[test]
+    fn compaction_is_advised_only_if_the_connector_can_use_a_compacted_topic() {
+        let truncates = ("skipped.operations", "none");
+        for (settings, is_advised) in [
+            (&[][..], true),
+            (&[truncates], true),
+            (&[truncates, ("snapshot.mode", "no_data")], false),
+            (&[("snapshot.mode", "no_data"), truncates], false),
+            (&[truncates, ("truncate.event.mode", "every-partition")], false),
+            (&[("skipped.operations", "d")], false),
+        ] {
+            let text = advice(settings, Cause::Truncated, Hold::Retention);
+            assert_eq!(text.contains("cleanup.policy=compact"), is_advised, "{text}");
+        }
     }
 }
