@@ -82,7 +82,7 @@ pub(super) fn check_owner(table: &TableName, config: &ConnectorConfig) -> Result
     }
     Err(ScheduleError::NotReady(format!(
         "{UNTRUSTED} {table}, so pillion does not read it. Make the administrator its owner only if it is a table \
-         that runs none of the service's code. Otherwise drop it, or remove its comment"
+         that runs none of the service's code, and then grant the service its rights on it again. Otherwise drop it, or remove its comment"
     )))
 }
 
