@@ -169,7 +169,8 @@ fn alternatives(list: &str) -> String {
     };
     // The flag `x` gives spaces and line breaks another meaning.
     if list.starts_with("(?x") {
-        return list.to_owned();
+        // A final comment must not hide the bracket that later encloses the expression.
+        return if list.contains('#') { format!("{}\n", list.trim_end()) } else { list.to_owned() };
     }
     Vec::from_iter(list.split(is_separator).filter(|entry| !entry.is_empty())).join("|")
 }

@@ -96,16 +96,16 @@ pub(super) fn normalized(key: &str, value: String) -> String {
     Vec::from_iter(entries).join(separator)
 }
 
-/// Removes the lines that start with `#`. No topic's name has that character, so in a pattern for topics it may start a comment
-/// after an entry too. A list of only comments becomes an entry that matches nothing, because an empty list may select everything.
+/// Removes the comments that start a line or follow a comma. No topic's name has a `#`, so in a pattern for topics it starts a
+/// comment anywhere outside a character class. A list of only comments becomes an entry that matches nothing, because an empty list may select everything.
 fn without_comments(key: &str, list: &str) -> String {
     if !list.contains('#') || key != TOPICS_PATTERN && !list.contains('\n') {
         return list.to_owned();
     }
     let code = list.lines().map(|line| {
         let starts_comment = |(index, _): &(usize, &str)| match &line[..*index] {
-            before if key == TOPICS_PATTERN => before.is_empty() || before.ends_with([' ', '\t', ',']),
-            before => before.trim().is_empty(),
+            before if key == TOPICS_PATTERN => before.rfind('[') <= before.rfind(']') && !before.ends_with('\\'),
+            before => before.trim().is_empty() || before.trim_end().ends_with(','),
         };
         line.match_indices('#').find(starts_comment).map_or(line, |(index, _)| line[..index].trim_end())
     });

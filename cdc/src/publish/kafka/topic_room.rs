@@ -77,11 +77,15 @@ impl TopicRoom {
     }
 }
 
-/// The text before the first group of a template for topic names, and after its last group if that has braces.
+/// The text before the first group of a template for topic names, and after its last group.
 fn fixed_ends(template: &str) -> (String, String) {
     let prefix = template.split(['$', '\\']).next().unwrap_or_default();
-    let suffix = template.rsplit_once('}').map(|(_, end)| end).filter(|end| !end.contains(['$', '\\']));
-    (prefix.to_owned(), suffix.unwrap_or_default().to_owned())
+    let last_group = template.rsplit_once('$').map_or("", |(_, group)| group);
+    let suffix = match last_group.split_once('}') {
+        Some((_, end)) => end,
+        None => last_group.trim_start_matches(|character: char| character.is_ascii_digit()),
+    };
+    (prefix.to_owned(), if template.contains('\\') { String::new() } else { suffix.to_owned() })
 }
 
 /// The cause and the fix, if the cluster has refused a topic for its number of partitions. Other policies have the same code,
@@ -131,6 +135,7 @@ mod tests {
         assert_eq!(room_of("${routedByValue}.events", Some(800), &topics).refusal, None);
         assert!(room_of("${routedByValue}.events", Some(3), &topics).refusal.unwrap().contains("*.events have 3"));
         assert_eq!(fixed_ends("a.${one}.$2"), ("a.".to_owned(), String::new()));
+        assert_eq!(fixed_ends("$1.events"), (String::new(), ".events".to_owned()));
     }
 
     #[test]

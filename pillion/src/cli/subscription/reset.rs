@@ -100,7 +100,7 @@ impl Reset {
             return Ok(write_json(&mut stdout, &document)?);
         }
         write_plan(&mut stdout, &planned, ">STORED", self.execute)?;
-        if !self.forget_ids && planned.iter().any(|plan| plan.current > Some(plan.offset)) {
+        if !self.forget_ids && !self.deleted_topics && planned.iter().any(|plan| plan.current > Some(plan.offset)) {
             writeln!(
                 stdout,
                 "\nevents that were delivered within deduplicate.retention.ms are skipped, unless you add --forget-ids. \

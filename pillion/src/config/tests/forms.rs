@@ -133,6 +133,7 @@ fn other_separators_and_spellings_mean_what_they_seem_to() {
         ("message.key.columns", "['public.a:x', 'y', '.*b:z']", "public.a:x,y;.*b:z"),
         ("column.exclude.list", "'public.a.[^;]*x'", "public.a.[^;]*x"),
         ("table.exclude.list", r#""a\n# b\nc""#, "a,c"),
+        ("table.exclude.list", r#""a, # one\nc""#, "a,c"),
         ("column.include.list", r##""# a\n# b""##, "#"),
         ("super.users", r#""User:CN=a,O=b\nUser:c""#, "User:CN=a,O=b;User:c"),
         ("sasl.oauthbearer.token.command", r#"['sign', "it's a\\b"]"#, r"'sign' 'it\'s a\\b'"),
@@ -157,6 +158,8 @@ fn a_list_of_topic_patterns_selects_the_topics_of_each() {
         "'''\noutbox.event.order\noutbox.event.payment\n'''",
         r#""outbox.event.order\n# outbox.event.other\noutbox.event.payment""#,
         r#""outbox.event.order\t# (or, outbox.event.other)\noutbox.event.payment""#,
+        r#""outbox.event.order# first\noutbox.event.payment;# not outbox.event.other""#,
+        r#""(?x) outbox.event.order # first\n| outbox.event.payment # last""#,
         "['outbox.event.order', '#outbox.event.other', 'outbox.event.payment']",
         "'(?i)OUTBOX.event.(order|x),outbox.event.PAYMENT'",
     ] {
