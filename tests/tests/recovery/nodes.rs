@@ -5,7 +5,7 @@
 //! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. Since 0.3.0, the
 //! node was restored once, and has a recovery horizon, an accepted gap and a loss. Since 0.4.0, it has the newer defaults,
 //! conditional commits and the group of a stopped service. Since 0.5.0, it has an event that is set aside, a discarded
-//! event, and its claim in `pillion.notes`. `write_node.py` writes it.
+//! event, its claim in `pillion.notes`, and its restore in `__pillion-undone`. `write_node.py` writes it.
 
 use std::fs;
 use std::path::Path;
@@ -166,6 +166,9 @@ impl Node {
         if self.files.path().join("data/typed-0").exists() {
             self.unhandled_events_return(broker).await.context("the unhandled events")?;
         }
+        if self.files.path().join("data/__pillion-undone-0").exists() {
+            restore_is_remembered(broker).await.context("the undone events")?;
+        }
         self.tables_continue(broker).await.context("captured tables")?;
         self.subscription_continues(broker).await.context("the subscription")?;
         self.execute("INSERT INTO polled (payload) VALUES ('3')").await?;
@@ -219,6 +222,17 @@ impl Node {
     async fn execute(&self, statements: &str) -> Result<()> {
         Ok(self.postgres.connect_to("shop").await?.batch_execute(statements).await?)
     }
+}
+
+/// The entry of the node's restore is whole. Each subscription parses it before it delivers anything, which
+/// [`Node::subscription_continues`] then needs.
+async fn restore_is_remembered(broker: &Running) -> Result<()> {
+    let entries = read(broker, "__pillion-undone", "%s\\n").await?;
+    let [entry] = &entries[..] else { anyhow::bail!("expected one entry: {entries:?}") };
+    let ends = serde_json::json!({ "outbox.event.first": [2], "outbox.event.poll": [3] });
+    let restore = &serde_json::from_str::<Value>(entry)?["finding"]["restore"];
+    ensure!(restore["ends"] == ends && restore["holdsEvents"] == false, "{entry}");
+    Ok(())
 }
 
 /// A group without members is reported only if the catalogue says that it belongs to a service.

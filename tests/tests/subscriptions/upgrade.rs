@@ -1,4 +1,4 @@
-//! The update of the functions, from the SQL that releases 0.2.0 and 0.4.0 printed.
+//! The update of the functions, from the SQL that releases 0.2.0, 0.4.0 and 0.5.0 printed.
 
 use anyhow::Result;
 
@@ -74,4 +74,26 @@ async fn an_update_without_roles_gives_the_new_objects_to_the_old_owner_and_user
     // After a rollback to a released worker, pillion returns the events to it.
     assert_eq!(words(&worker, "BEGIN; SELECT payload FROM received_events_take(); ROLLBACK").await?, "");
     scene.until_received("a1 a3").await
+}
+
+/// The fixture is the output of `pillion init` and `pillion setup --role relay --worker-role worker --only migration`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tables_of_release_0_5_0_keep_their_events_and_ids_through_an_update() -> Result<()> {
+    let scene = Scene::start().await?;
+    let released = include_str!("release-0.5.0.sql");
+    scene.database.batch_execute(&format!("CREATE ROLE worker; CREATE ROLE relay LOGIN; {released}")).await?;
+    let url = format!("postgres.url={}", scene.url_of("relay"));
+    let _running = scene.subscribe(&[&url, "table=pillion.received_events"])?;
+    let waiting = "SELECT payload FROM pillion.received_events ORDER BY seq";
+    scene.produce("a1#1:Placed a2#2:Placed").await?;
+    scene.until(waiting, "a1 a2").await?;
+
+    let update = scene.command("init billing --apply").set(["subscription.billing.table=pillion.received_events"]);
+    update.succeed().await?;
+    scene.produce("a1#1:Placed a3#3:Placed").await?;
+    scene.until(waiting, "a1 a2 a3").await?;
+    let worker = scene.postgres.connect().await?;
+    worker.batch_execute("SET ROLE worker; SELECT pillion.received_events_request('{Placed}')").await?;
+    assert_eq!(words(&worker, "SELECT payload FROM pillion.received_events_take_types('{Placed}')").await?, "a1");
+    Ok(())
 }

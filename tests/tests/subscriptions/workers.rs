@@ -3,10 +3,6 @@
 //! They run in another schema, without OpenTelemetry and without the outbox's column default.
 //! tests/tracing/workers.py checks their spans.
 
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use pillion_client::{Compression, ProducerRecord};
 use pillion_test_kit::{Program, succeed, tool, wait_for};
@@ -301,51 +297,12 @@ async fn shares_a_process(service: &Service) -> Result<()> {
     outcome.await.with_context(|| worker.log())
 }
 
-/// The worker and the SQL of release 0.4.0 are replaced one after the other, and the worker is rolled back, under load.
+/// Services keep the worker that they have generated, so it must work with the current SQL.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "downloads psycopg: make test-all"]
 async fn the_python_worker_of_the_last_release() -> Result<()> {
-    let (old, new) = (Service::build("python", "released.py").await?, Service::build("python", "released.py").await?);
-    std::fs::write(old.folder.path().join("events.py"), include_str!("release-0.4.0-events.py.txt"))?;
-    let scene = Scene::start().await?;
-    scene.database.batch_execute(&[RELEASE_0_4_0, OUTBOX].concat()).await?;
-    let _running = scene.subscribe(&[])?;
-    let pooler = PgBouncer::start(&scene.postgres).await?;
-
-    let sent = AtomicU32::new(0);
-    let is_done = AtomicBool::new(false);
-    let load = async {
-        while !is_done.load(Relaxed) {
-            let number = sent.fetch_add(1, Relaxed);
-            let words = (1..10).map(|key| format!("{key}{number:06}:OrderPlaced {key}:OrderViewed"));
-            scene.produce(&Vec::from_iter(words).join(" ")).await?;
-            tokio::time::sleep(Duration::from_millis(150)).await;
-        }
-        anyhow::Ok(())
-    };
-    let until_progress = || async {
-        let handled = format!("SELECT count(*) >= 9 * {} FROM outbox", sent.load(Relaxed) + 5);
-        scene.until(&handled, "t").await
-    };
-    let deployment = async {
-        let mut released = old.start(&pooler, &[])?;
-        until_progress().await?;
-        scene.command("init billing --apply").succeed().await?;
-        until_progress().await?;
-        let mut current = new.start(&pooler, &[])?;
-        until_progress().await?;
-        let findings = scene.configured("doctor", &[]).succeed().await?;
-        ensure!(findings.contains("a running worker reports no version"), "{findings}");
-        released.terminate().await?;
-        scene.until("SELECT count(*) > 0 FROM received_events_aside", "t").await?;
-        until_progress().await?;
-        current.terminate().await?;
-        is_done.store(true, Relaxed);
-        old.start(&pooler, &[])
-    };
-    let ((), _released) = tokio::try_join!(load, deployment)?;
-
-    let effects = "SELECT count(*), count(*) FILTER (WHERE payload::int % 1000000 <> number), (SELECT count(*) FROM received_events_aside)
-        FROM (SELECT payload, row_number() OVER (PARTITION BY aggregateid ORDER BY n) - 1 AS number FROM outbox) e";
-    scene.until(effects, &format!("{} 0 0", 9 * sent.load(Relaxed))).await
+    let service = Service::build("python", "service.py").await?;
+    std::fs::write(service.folder.path().join("events.py"), include_str!("release-0.5.0-events.py.txt"))?;
+    deploys_in_any_order(&service).await.context("deploys_in_any_order")?;
+    survives_faults(&service).await.context("survives_faults")
 }
