@@ -177,14 +177,7 @@ def npm(release: Release) -> Files:
 
 def manual() -> Files:
     """The pages that the README and error messages refer to, and the files that those tell the reader to copy."""
-    workers = (
-        "examples/workers/[Ww]orker.*",
-        "examples/workers/*.py",
-        "examples/workers/events/*.go",
-        "examples/workers/pillion/*.java",
-        "examples/sql-saga/events.py",
-    )
-    patterns = ("docs/**/*.*", "deploy/mirror.properties", "examples/workers/OutboxTracing.java", *workers)
+    patterns = ("docs/**/*.*", "deploy/mirror.properties", "examples/workers/*.java", "examples/workers/worker.go")
     return {str(path.relative_to(ROOT)): path.read_bytes() for one in patterns for path in sorted(ROOT.glob(one))}
 
 

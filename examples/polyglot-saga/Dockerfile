@@ -1,4 +1,4 @@
-# The three services. The build context is the folder `examples`, which also has the workers.
+# The three services. The build context is the folder `examples`, and compose.yaml adds the context `workers`.
 
 FROM maven:3.9-eclipse-temurin-17 AS orders-build
 WORKDIR /app
@@ -15,7 +15,8 @@ FROM node:22-slim AS inventory
 WORKDIR /app
 COPY polyglot-saga/inventory/package.json .
 RUN npm install --ignore-scripts --no-audit --no-fund
-COPY --chown=10001 workers/worker.mjs polyglot-saga/inventory/service.mjs ./
+COPY --from=workers --chown=10001 node/worker.mjs ./
+COPY --chown=10001 polyglot-saga/inventory/service.mjs ./
 USER 10001
 CMD ["node", "--require", "@opentelemetry/auto-instrumentations-node/register", "service.mjs"]
 
@@ -23,6 +24,7 @@ FROM python:3.11-slim AS payments
 WORKDIR /app
 COPY sql-saga/requirements.txt .
 RUN pip install --no-cache-dir --requirement requirements.txt
-COPY --chown=10001 sql-saga/events.py polyglot-saga/payments/service.py polyglot-saga/place_orders.py ./
+COPY --from=workers --chown=10001 python/events.py ./
+COPY --chown=10001 polyglot-saga/payments/service.py polyglot-saga/place_orders.py ./
 USER 10001
 CMD ["opentelemetry-instrument", "python", "service.py"]

@@ -22,6 +22,11 @@ x-probe: &probe
   timeout: 5s
   retries: 120
 
+x-build: &build
+  context: ..
+  dockerfile: polyglot-saga/Dockerfile
+  additional_contexts: { workers: ../../workers }
+
 x-pillion: &pillion
   image: pillion:demo # This profile builds quickly and runs slowly.
   pull_policy: never
@@ -72,7 +77,7 @@ services:
       test: [CMD, pillion, health, --part=service] # A full disk or a failed connector does not hold the services back.
 
   orders:
-    build: { context: .., dockerfile: polyglot-saga/Dockerfile, target: orders }
+    build: { <<: *build, target: orders }
     environment:
       <<: *tracing
       OTEL_SERVICE_NAME: orders
@@ -85,7 +90,7 @@ services:
       pillion: { condition: service_healthy }
 
   inventory:
-    build: { context: .., dockerfile: polyglot-saga/Dockerfile, target: inventory }
+    build: { <<: *build, target: inventory }
     environment:
       <<: *tracing
       OTEL_SERVICE_NAME: inventory
@@ -94,7 +99,7 @@ services:
     depends_on: *after-pillion
 
   payments:
-    build: &python { context: .., dockerfile: polyglot-saga/Dockerfile, target: payments }
+    build: &python { <<: *build, target: payments }
     environment:
       <<: *tracing
       OTEL_SERVICE_NAME: payments

@@ -17,7 +17,7 @@ from measuring import print_comparison
 EVENTS_PER_SECOND, SECONDS = 50, 10
 SIZES = [2, 10]
 POSTGRES = ["max_connections=200", "max_replication_slots=20", "max_wal_senders=20", "autovacuum=off"]
-WORKER_FOLDER = Path(__file__).resolve().parents[2] / "examples/sql-saga"
+WORKER_FOLDER = Path(__file__).resolve().parents[2] / "workers/python"
 WORKER = """
 import sys
 sys.path.insert(0, sys.argv[1])

@@ -1,1 +1,1 @@
-../../workers/worker.mjs
+../../../workers/node/worker.mjs

@@ -1,1 +1,1 @@
-../../sql-saga/events.py
+../../../workers/python/events.py

@@ -215,7 +215,7 @@ async fn a_generated_worker_replaces_other_contents_only_by_force() -> Result<()
     assert!(generate("").fail().await?.contains("--force"));
     assert!(!code.exists() && fs::read_to_string(&types)? == "// Ours.");
     generate(" --force").succeed().await?;
-    assert_eq!(fs::read_to_string(&code)?, include_str!("../../../examples/workers/worker.mjs"));
+    assert_eq!(fs::read_to_string(&code)?, include_str!("../../../workers/node/worker.mjs"));
     Ok(())
 }
 

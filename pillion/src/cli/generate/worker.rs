@@ -48,20 +48,20 @@ enum Language {
 }
 
 impl Language {
-    /// The path and the contents of each file. The examples import the same files.
+    /// The path and the contents of each file. The examples link to the same files.
     fn files(self) -> &'static [(&'static str, &'static str)] {
         match self {
-            Self::Python => &[("events.py", include_str!("../../../../examples/sql-saga/events.py"))],
+            Self::Python => &[("events.py", include_str!("../../../../workers/python/events.py"))],
             Self::Django => &[(
                 "management/commands/handle_events.py",
-                include_str!("../../../../examples/workers/handle_events.py"),
+                include_str!("../../../../workers/django/handle_events.py"),
             )],
             Self::Node => &[
-                ("worker.mjs", include_str!("../../../../examples/workers/worker.mjs")),
-                ("worker.d.mts", include_str!("../../../../examples/workers/worker.d.mts")),
+                ("worker.mjs", include_str!("../../../../workers/node/worker.mjs")),
+                ("worker.d.mts", include_str!("../../../../workers/node/worker.d.mts")),
             ],
-            Self::Go => &[("events/events.go", include_str!("../../../../examples/workers/events/events.go"))],
-            Self::Java => &[("pillion/Events.java", include_str!("../../../../examples/workers/pillion/Events.java"))],
+            Self::Go => &[("events/events.go", include_str!("../../../../workers/go/events/events.go"))],
+            Self::Java => &[("pillion/Events.java", include_str!("../../../../workers/java/pillion/Events.java"))],
         }
     }
 }

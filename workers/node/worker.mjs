@@ -23,7 +23,7 @@ const silence = new Int32Array(new SharedArrayBuffer(4));
 
 /** @type {typeof import("./worker.mjs").emit} */
 export async function emit(db, aggregate, key, type, payload, options) {
-  // This does not call the SQL function `emit`, so that a service keeps sending on the tables of release 0.4.0.
+  // This does not call the SQL function `emit`, which exists only in pillion's own schemas.
   await query(
     db,
     `INSERT INTO ${quotedSchema(db, options)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
