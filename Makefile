@@ -117,7 +117,7 @@ test-upgrade: ## Start this build on the data directories, databases and replica
 	$(build-debug)
 	$(cargo-debug) test --test recovery -- releases
 
-test-live-upgrade: ## Replace release 0.2.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from the project of 0.3.0 or 0.4.0, PILLION=program
+test-live-upgrade: ## Replace release 0.5.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from its project, PILLION=program
 	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
 	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY)) \
@@ -316,6 +316,8 @@ test-testcontainers: ## Run the Testcontainers image under the stock Kafka modul
 
 kubernetes: ## Lint the Helm chart, and validate it and deploy/kubernetes against the Kubernetes schema; needs helm and a Python package index
 	bash tests/kubernetes/validate.sh
+	$(build-debug)
+	$(cargo-debug) test --test end_to_end -- --ignored defaults::the_chart
 
 kubernetes-updates: ## Update the Helm chart under Kubernetes' StatefulSet controller; needs helm, kubectl, etcd and Kubernetes' servers; BEFORE=earlier chart
 	python3 tests/kubernetes/updates.py $(BEFORE)

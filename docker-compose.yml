@@ -111,15 +111,12 @@ x-service: &service
 x-member-environment: &member-environment
   PILLION_CONFIG: /etc/pillion/pillion.toml
   PILLION_CLUSTER: postgresql://shop:shop@ticker-db:5432/ticker # decides which member leads
-  PILLION_TRANSACTION_VISIBILITY: committed # consumers see neither transaction markers nor aborted events
   PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members
   PILLION_CLUSTER_SESSION_TIMEOUT_MS: 10000 # on a busy machine, an unoptimised leader can be silent for the default 3 s
   PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox
   # deploy/compose/pillion.toml explains these.
   PILLION_AUTO_INIT: "true"
   PILLION_ON_ERROR: dead-letter
-  PILLION_ON_FAILURE: pause
-  PILLION_ON_GAP: recover
   PILLION_OUTBOX_RETENTION_MS: 7d
 
 x-member: &member
@@ -354,7 +351,6 @@ services:
       PILLION_LISTENERS: SASL_SSL://0.0.0.0:9093,INTERNAL://0.0.0.0:9092=secure:9092
       PILLION_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:SASL_SSL
       PILLION_LISTENER_NAME_INTERNAL_SASL_ENABLED_MECHANISMS: SCRAM-SHA-512
-      PILLION_TRANSACTION_VISIBILITY: committed
       PILLION_UI_LISTEN: 0.0.0.0:9180
       PILLION_UI_ALLOWED_HOSTS: secure
       PILLION_UI_SSL_CERTIFICATE_LOCATION: /var/lib/pillion/security/broker.pem

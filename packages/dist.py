@@ -80,7 +80,6 @@ def deb(release: Release) -> Files:
         ENVIRONMENT_FILE: read("deploy/systemd/pillion.env"),
         "usr/share/doc/pillion/README.md": read("README.md"),
         "usr/share/doc/pillion/copyright": read("deploy/debian/copyright"),
-        "usr/share/doc/pillion/examples/unattended.toml": read("deploy/systemd/unattended.toml"),
     }
     files |= inside("usr/share/doc/pillion", manual())
     files |= {f"usr/share/{path}.gz": gzip.compress(data, mtime=0) for path, data in compressed.items()}

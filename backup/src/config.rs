@@ -18,8 +18,6 @@ pub struct BackupConfig {
     pub retention: Duration,
     /// The most WAL that a copy of a replication slot may retain.
     pub slot_bytes_max: u64,
-    /// Whether an outbox that a recovery can restore gets no copies of its slot.
-    pub prefers_tables: bool,
     /// Whether a restored directory takes the place of the original.
     pub resumes: bool,
     /// Whether a single node restores the newest backup into its empty data directory.
@@ -40,8 +38,6 @@ static SETTINGS: Table<BackupConfig> = Table::new(|| vec![
         "the time between backups"),
     Row::new("backup.retention.ms", number::<u64>(1000..=3_153_600_000_000).duration(1), "604800000", field!(retention),
         "the age at which a backup expires; after an hour, one per hour is kept, and the newest never expires"),
-    Row::new("backup.slot.copies", choice(&[("always", false), ("if-needed", true)]), "always", field!(prefers_tables),
-        "whether backups copy every connector's replication slot, or only those whose events on.gap=recover cannot restore from the outbox"),
     Row::new("backup.slot.max.bytes", at_least(Long, 0), "1073741824", field!(slot_bytes_max),
         "the most WAL that PostgreSQL retains so that a restore loses no event; 0 retains none"),
     Row::new("backup.credentials", choice(&[("environment", false), ("instance", true)]), "environment", field!(allows_instance_credentials),
@@ -64,7 +60,6 @@ impl Default for BackupConfig {
             interval: Duration::ZERO,
             retention: Duration::ZERO,
             slot_bytes_max: 0,
-            prefers_tables: false,
             resumes: false,
             restores_if_empty: false,
             allows_instance_credentials: false,

@@ -157,8 +157,6 @@ pub struct BrokerConfig {
     pub(crate) delete_topics: bool,
     /// `declared.topics`.
     pub(crate) declared_topics: Vec<declared_topics::DeclaredTopic>,
-    /// Whether `group.added.partitions.reset` is `earliest`.
-    pub(crate) reads_added_partitions: bool,
     /// The listeners' security protocols, with their TLS and SASL settings.
     pub(crate) authentication: authentication::AuthenticationSettings,
     /// The authorizer's and the quotas' settings.
@@ -217,7 +215,6 @@ impl BrokerConfig {
             journal_bytes: None,
             delete_topics: false,
             declared_topics: Vec::new(),
-            reads_added_partitions: false,
             authentication: Default::default(),
             authorization: Default::default(),
             consumer_groups: Default::default(),

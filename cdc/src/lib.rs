@@ -147,7 +147,7 @@ pub mod internal {
     /// The rights of a database's owner over pillion's objects.
     pub mod ownership {
         pub use crate::ownership::*;
-        pub use crate::setup::service::{PROJECT_SCHEMA, is_project_schema, is_service_schema, service_schema};
+        pub use crate::setup::service::{MANAGED_SCHEMA, is_managed_schema, is_service_schema, service_schema};
     }
 
     /// Removing the objects of a former connector or subscription from its database.

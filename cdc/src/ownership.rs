@@ -8,7 +8,7 @@ use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::ALTER_TABLE;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, REPLICA_SET_TABLE, TableName};
-use crate::setup::service::{empty_publication, is_project_schema};
+use crate::setup::service::{empty_publication, is_managed_schema};
 use crate::setup::{LOCK, notes, sending};
 use crate::subscription::{SubscriptionConfig, function_names, table_names};
 
@@ -32,7 +32,7 @@ impl Objects {
         for config in connectors {
             for table in config.tables.iter().filter(|table| !config.capture.is_enabled() && !table.is_pattern()) {
                 let list =
-                    if is_project_schema(&table.schema) { &mut objects.own_tables } else { &mut objects.other_tables };
+                    if is_managed_schema(&table.schema) { &mut objects.own_tables } else { &mut objects.other_tables };
                 list.push(table.clone());
                 objects.functions.extend(sending::names(table));
             }
@@ -60,7 +60,7 @@ impl Objects {
     pub fn statements(&self) -> Vec<String> {
         let mut sql = Vec::new();
         let schemas = BTreeSet::from_iter(self.own_tables.iter().map(|table| table.schema.as_str()));
-        for name in schemas.into_iter().filter(|schema| is_project_schema(schema)) {
+        for name in schemas.into_iter().filter(|schema| is_managed_schema(schema)) {
             let schema = format!("SELECT nspname, nspowner FROM pg_namespace WHERE nspname = {}", literal(name));
             sql.push(transfer("SCHEMA", &schema));
         }

@@ -19,7 +19,7 @@ use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
 use crate::progress::{DatabaseNote, NOTES_TABLE, SourceName, can_use_notes};
-use crate::setup::service::is_project_schema;
+use crate::setup::service::is_managed_schema;
 use crate::setup::{LOCK, notes, sending};
 use crate::source::polling::identity::{identify, streamed_system_id};
 use crate::subscription::{TABLE_COMMENT, function_names, table_names};
@@ -92,7 +92,7 @@ pub struct Plan {
     statements: Vec<String>,
     #[serde(skip)]
     slots: Vec<String>,
-    /// The project's schemas that lose a table. Each is dropped if it is empty afterwards.
+    /// Pillion's own schemas that lose a table. Each is dropped if it is empty afterwards.
     #[serde(skip)]
     schemas: BTreeSet<String>,
 }
@@ -337,7 +337,7 @@ impl Removal {
                 self.add_rows(&timers.qualified(), "scheduled events that were not sent").await?;
             }
         }
-        if is_project_schema(&outbox.schema) && outbox.name == "outbox" && table.has_standard_columns {
+        if is_managed_schema(&outbox.schema) && outbox.name == "outbox" && table.has_standard_columns {
             for function in sending::signatures(&outbox) {
                 self.plan.statements.push(format!("DROP FUNCTION IF EXISTS {function};"));
                 self.plan.objects.push(Object::Function(function));
@@ -358,7 +358,7 @@ impl Removal {
         self.require(self.value(&is_owned).await?, &format!("table {table}"))?;
         self.plan.objects.push(Object::Table(table.clone()));
         self.plan.statements.push(format!("DROP TABLE {};", table.quoted()));
-        self.plan.schemas.extend(is_project_schema(&table.schema).then(|| table.schema.clone()));
+        self.plan.schemas.extend(is_managed_schema(&table.schema).then(|| table.schema.clone()));
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! The rule of `ui.allow.event.actions`: the changes that free a stuck event, in a console that is otherwise read-only.
 //!
-//! New projects have the setting without asking for it. So any sign that other machines reach the console turns it off,
+//! The setting is on by default. So any sign that other machines reach the console turns it off,
 //! unless there is a login.
 
 use std::net::SocketAddr;
@@ -75,10 +75,10 @@ mod tests {
             ("0.0.0.0:1", Some(true), EventActions::ByPermission),
         ] {
             let mut options = ConsoleOptions::default();
-            assert_eq!(EventActions::of(&options, address.parse().unwrap()), EventActions::Off);
-            options.allows_event_actions = true;
             options.login = login;
             assert_eq!(EventActions::of(&options, address.parse().unwrap()), expected, "{address}");
+            options.allows_event_actions = false;
+            assert_eq!(EventActions::of(&options, address.parse().unwrap()), EventActions::Off);
         }
     }
 }

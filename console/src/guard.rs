@@ -122,8 +122,7 @@ impl Guard {
         let host = text(&HOST).unwrap_or_default();
         let is_read = method == Method::GET || method == Method::HEAD;
         let is_login = self.login.is_some() && login::PATHS.contains(&path);
-        let is_administration = !is_read && !is_login && !matches!(path, "/api/messages" | "/api/dead-letters/replay");
-        if !self.hosts.allows(host) || is_administration && !self.hosts.allows_administration(host) {
+        if !self.hosts.allows(host) {
             let refusal = "this host name is not allowed; use localhost, or add the name to ui.allowed.hosts\n";
             return Err((StatusCode::FORBIDDEN, refusal));
         }

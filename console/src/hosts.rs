@@ -14,19 +14,16 @@ pub(crate) enum AllowedHosts {
     Listed(Vec<String>),
     /// Everything.
     Any,
-    /// The default beyond loopback with `ui.unlisted.hosts=allow`: everything, but see [`AllowedHosts::allows_administration`].
-    Unset,
 }
 
 impl AllowedHosts {
-    /// The rule without `ui.allowed.hosts`.
-    pub(crate) fn default_for(address: SocketAddr) -> Self {
-        if address.ip().is_loopback() { Self::Loopback } else { Self::Unset }
-    }
-
-    /// The rule that lists only the host of a `HOST:PORT`.
-    pub(crate) fn only(address: Option<&str>) -> Self {
-        let host = address.and_then(|address| address.rsplit_once(':')).map(|(host, _)| normalize(host));
+    /// The rule without `ui.allowed.hosts`. `configured` is the listener's `HOST:PORT` as it was written, under which
+    /// pillion's commands reach the console.
+    pub(crate) fn default_for(address: SocketAddr, configured: Option<&str>) -> Self {
+        if address.ip().is_loopback() {
+            return Self::Loopback;
+        }
+        let host = configured.and_then(|address| address.rsplit_once(':')).map(|(host, _)| normalize(host));
         Self::Listed(Vec::from_iter(host.filter(|host| !host.is_empty() && !host.starts_with('*'))))
     }
 
@@ -50,13 +47,8 @@ impl AllowedHosts {
         match self {
             Self::Loopback => ["localhost", "127.0.0.1", "[::1]"].contains(&name.as_str()),
             Self::Listed(names) => name == "localhost" || is_ip(&name) || names.iter().any(matches),
-            Self::Any | Self::Unset => true,
+            Self::Any => true,
         }
-    }
-
-    /// Whether a `Host` header is accepted for requests that can destroy data. A name must be listed for those.
-    pub(crate) fn allows_administration(&self, host: &str) -> bool {
-        if *self == Self::Unset { Self::Listed(Vec::new()).allows(host) } else { self.allows(host) }
     }
 }
 

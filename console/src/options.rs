@@ -19,8 +19,6 @@ use crate::hosts::AllowedHosts;
 #[non_exhaustive]
 pub struct ConsoleOptions {
     pub(crate) allowed_hosts: Option<AllowedHosts>,
-    /// `ui.unlisted.hosts=refuse`.
-    pub(crate) refuses_unlisted_hosts: bool,
     pub(crate) metrics_listen: Option<String>,
     /// The process's memory budget, of which the console uses its pool. `None` stands for [`MemoryBudget::detect`].
     pub memory_budget: Option<MemoryBudget>,
@@ -41,7 +39,6 @@ pub struct ConsoleOptions {
     key_password: Option<Secret>,
 }
 
-const UNLISTED_HOSTS: &str = "ui.unlisted.hosts";
 const STUCK_TIME: &str = "ui.stuck.time.ms";
 const ALLOW_EVENT_ACTIONS: &str = "ui.allow.event.actions";
 
@@ -65,12 +62,10 @@ pub(crate) static SETTINGS: Table<ConsoleOptions> = Table::new(|| vec![
         "", field!(key_password), "the password of the console's encrypted key or PKCS#12 file"),
     Row::new(ConsoleOptions::ALLOWED_HOSTS, hosts().or_none(""), "", field!(allowed_hosts),
         "the Host names that both listeners accept in addition to localhost and IP addresses"),
-    Row::new(UNLISTED_HOSTS, choice_in_any_case(&[("allow", false), ("refuse", true)]), "allow", field!(refuses_unlisted_hosts),
-        "what a listener beyond loopback does with other host names while ui.allowed.hosts is not set; allow lets any web page read it through a browser"),
-    Row::new(STUCK_TIME, number::<u64>(0..=31_536_000_000).duration(1), "0", field!(stuck_time),
+    Row::new(STUCK_TIME, number::<u64>(0..=31_536_000_000).duration(1), "900000", field!(stuck_time),
         "the time after which a waiting event is a critical problem: in a subscription's table, in a failing handler, as an open dead letter, or for a consumer group whose long-running members have gone; 0 turns this off"),
-    Row::new(ALLOW_EVENT_ACTIONS, exact_boolean().verbatim(), "false", field!(allows_event_actions),
-        "whether the web console may retry, discard and redeliver events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves"),
+    Row::new(ALLOW_EVENT_ACTIONS, exact_boolean().verbatim(), "true", field!(allows_event_actions),
+        "whether the web console may retry, discard and redeliver events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves; ui.allow.writes=false turns the default off"),
 ]);
 
 fn path(expected: &str) -> Parser<Option<PathBuf>> {
@@ -87,7 +82,6 @@ impl Default for ConsoleOptions {
     fn default() -> Self {
         SETTINGS.with_defaults(Self {
             allowed_hosts: None,
-            refuses_unlisted_hosts: false,
             metrics_listen: None,
             memory_budget: None,
             login: None,
@@ -128,7 +122,6 @@ impl ConsoleOptions {
         Self::SSL_KEY_PASSWORD,
         STUCK_TIME,
         ALLOW_EVENT_ACTIONS,
-        UNLISTED_HOSTS,
     ];
 
     /// Parses and applies a setting.
@@ -150,11 +143,7 @@ impl ConsoleOptions {
 
     /// The `Host` headers that a listener on `address` accepts. `configured` is that address as it was written.
     pub(crate) fn hosts_for(&self, address: SocketAddr, configured: Option<&str>) -> AllowedHosts {
-        match self.allowed_hosts.clone().unwrap_or_else(|| AllowedHosts::default_for(address)) {
-            // Pillion's commands reach the console under the name in its setting.
-            AllowedHosts::Unset if self.refuses_unlisted_hosts => AllowedHosts::only(configured),
-            hosts => hosts,
-        }
+        self.allowed_hosts.clone().unwrap_or_else(|| AllowedHosts::default_for(address, configured))
     }
 
     pub(crate) fn load_certificate(&self) -> Result<Option<ReloadingServerConfig>, TlsError> {

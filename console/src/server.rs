@@ -148,7 +148,7 @@ impl Console {
         let login = self.has_login.then(|| Login::new(&self.watched));
         let without_user = self.view_without_user(self.has_login);
         let clients = Clients::new(without_user.clone(), memory);
-        warn_if_exposed(self.address, config, options, self.has_login, self.certificate.is_some());
+        warn_if_exposed(self.address, config, self.has_login, self.certificate.is_some());
         let api = api::routes(&clients, &history, shown(config), memory);
         let mut routes = probe_routes().merge(api).merge(assets::routes());
         if let Some(login) = &login {
@@ -279,25 +279,17 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
 pub fn log_start_warnings(config: &ConsoleConfig, options: &ConsoleOptions, has_login: bool) {
     let has_tls = !matches!(options.load_certificate(), Ok(None));
     if let Some(Ok(address)) = shown(config).listen.map(|address| address.parse()) {
-        warn_if_exposed(address, config, options, has_login, has_tls);
+        warn_if_exposed(address, config, has_login, has_tls);
     }
 }
 
-fn warn_if_exposed(
-    address: SocketAddr,
-    config: &ConsoleConfig,
-    options: &ConsoleOptions,
-    has_login: bool,
-    has_tls: bool,
-) {
+fn warn_if_exposed(address: SocketAddr, config: &ConsoleConfig, has_login: bool, has_tls: bool) {
     if address.ip().is_loopback() {
         return;
     }
     if !has_login {
         let may = if config.allow_writes { "read, produce and delete" } else { "read" };
-        let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
-        let advice = if options.allowed_hosts.is_none() && !options.refuses_unlisted_hosts { unset } else { "" };
-        tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
+        tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records");
     } else if !has_tls {
         tracing::warn!(%address, "the console receives passwords without encryption; set ui.ssl.certificate.location, or use a TLS proxy");
     }

@@ -263,9 +263,7 @@ spec:
             - { name: PILLION_AUTO_INIT, value: "true" }
             - { name: PILLION_SLOT_NAME, value: "order" }
             - { name: PILLION_ON_ERROR, value: "dead-letter" }
-            - { name: PILLION_ON_FAILURE, value: "pause" }
-            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
-            - { name: PILLION_ON_GAP, value: "recover" }
+            # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
             - { name: PILLION_UI_ALLOWED_HOSTS, value: "localhost" }
@@ -371,9 +369,7 @@ spec:
             - { name: PILLION_AUTO_INIT, value: "true" }
             - { name: PILLION_SLOT_NAME, value: "payment" }
             - { name: PILLION_ON_ERROR, value: "dead-letter" }
-            - { name: PILLION_ON_FAILURE, value: "pause" }
-            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
-            - { name: PILLION_ON_GAP, value: "recover" }
+            # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
             - { name: PILLION_UI_ALLOWED_HOSTS, value: "localhost" }

@@ -71,10 +71,7 @@ spec:
             - { name: PILLION_AUTO_INIT, value: "true" }
             # A row that cannot be published goes to the topic outbox.dead-letter, and the later rows continue.
             - { name: PILLION_ON_ERROR, value: "dead-letter" }
-            # A failed connector is reported and retried, while the broker keeps running.
-            - { name: PILLION_ON_FAILURE, value: "pause" }
-            # After a failover, the missed rows are published from the outbox. Published rows are deleted after a week.
-            - { name: PILLION_ON_GAP, value: "recover" }
+            # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             # Probes and Prometheus reach only health and metrics, by the pod's IP address. The web console shows records,
             # so it stays on the pod's loopback: kubectl port-forward order-0 9180

@@ -147,13 +147,8 @@ enum Command {
 }
 
 /// The text that follows the message of a command that has failed.
-pub(crate) fn advice() -> &'static str {
-    match project::has_unread_file() {
-        true => {
-            "\nThis folder's pillion.toml was not read. If it has the settings for this command, add --config pillion.toml."
-        }
-        false => "",
-    }
+pub(crate) fn advice() -> String {
+    project::failure_advice()
 }
 
 impl CommandLine {

@@ -11,7 +11,7 @@
 mod address;
 mod connectors;
 mod debezium;
-pub(crate) mod defaults;
+mod derived;
 mod duration;
 mod effective;
 mod file;
@@ -27,6 +27,7 @@ mod problem;
 mod process;
 mod properties;
 pub(crate) mod redaction;
+mod removed;
 mod security;
 mod subscriptions;
 mod typed;

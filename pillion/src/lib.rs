@@ -40,7 +40,7 @@ pub fn run() -> ExitCode {
         // `pillion consume … | head`: the reader has seen enough.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + cli::advice()));
+            pillion_trace_context::telemetry::write_stderr(&(cli::failure_message(&error) + &cli::advice()));
             ExitCode::FAILURE
         }
     }

@@ -31,7 +31,6 @@ refuses() {
 }
 
 accepts single-node
-accepts unattended --values deploy/helm/unattended.yaml
 accepts two-members --set replicas=2,cluster.secret=arbiter
 accepts every-value --values tests/kubernetes/values.yaml
 # Helm reads the numbers of a values file as floats, and would print this one as 1.073741824e+09.

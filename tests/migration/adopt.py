@@ -12,7 +12,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "peers"), str(TESTS / "differential")]
 
 from group_input import ACCEPT, CONSUMER, REJECT, SHARE, ShareSession, acquired
-from harness import Broker, Failed, kafka_broker, scratch_folder, wait_for
+from harness import KAFKA_DEFAULTS, Broker, Failed, kafka_broker, scratch_folder, wait_for
 from protocol import Connection, scram_credential
 from security import ADMIN, AUTHORIZER, SUPER_USERS, sasl_settings
 
@@ -111,6 +111,7 @@ def main():
         directory.advance((0, 1, ACCEPT), (5, 5, REJECT))
         kafka.stop()
         command = [program, "broker", "--config", folder / "server.properties", "--data-dir", folder / "data"]
+        command += [f"--set={key}={value}" for key, value in KAFKA_DEFAULTS.items()]
         with Broker(
             "pillion's broker", [*command, "--set", "log.min.free.bytes=0"], folder, "127.0.0.1", kafka.port
         ) as pillion:

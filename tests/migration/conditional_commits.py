@@ -10,7 +10,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
 
-from harness import Broker, Failed, kafka_broker, run, scratch_folder, wait_for
+from harness import KAFKA_DEFAULTS, Broker, Failed, kafka_broker, run, scratch_folder, wait_for
 from protocol import Connection, batch, errors, varint
 
 ID = "connector"
@@ -91,6 +91,7 @@ def main():
         run([program, "topic", "create", "-b", f"127.0.0.1:{kafka.port}", *TOPICS, "--partitions", "1"])
         producer.commit()
         command = [program, "broker", "--config", folder / "server.properties", "--data-dir", folder / "data"]
+        command += [f"--set={key}={value}" for key, value in KAFKA_DEFAULTS.items()]
         command += ["--set", "log.min.free.bytes=0"]
         for is_killed in (False, True):
             kafka.stop()

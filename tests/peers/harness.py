@@ -193,12 +193,16 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="P
     return Broker("Apache Kafka", [KAFKA, "kafka.Kafka", path], folder, host, port, environment)
 
 
+# Kafka's values of the settings whose defaults differ in pillion.
+KAFKA_DEFAULTS = {"transaction.visibility": "all", "log.retention.basis": "timestamp", "offsets.retention.minutes": 10080}
+
+
 def any_broker(program, folder, settings=None, **listener):
-    """Starts Apache Kafka if `program` is None, and otherwise that pillion."""
+    """Starts Apache Kafka if `program` is None, and otherwise that pillion with Kafka's defaults."""
     Path(folder).mkdir(parents=True, exist_ok=True)
     if program is None:
         return kafka_broker(folder, settings, **listener)
-    return pillion_broker(Path(program).resolve(), folder, settings, **listener)
+    return pillion_broker(Path(program).resolve(), folder, {**KAFKA_DEFAULTS, **(settings or {})}, **listener)
 
 
 def postgres_binaries():

@@ -27,7 +27,7 @@ so the tests that assume a single broker fail here.
 
 VIEW_HEAD = """# Client libraries' test suites with the committed view
 
-These are suites of [RESULTS.md](RESULTS.md) on a broker with `transaction.visibility=committed`, as a project has it.
+These are suites of [RESULTS.md](RESULTS.md) on a broker with the default, `transaction.visibility=committed`.
 `make suites VIEW=1 ONLY="librdkafka franz-go streams"` runs them and rewrites this file. The tests that expect to see markers,
 aborted records or undecided records fail here.
 """

@@ -1,14 +1,12 @@
-"""Replaces an earlier release with this build under load, on one node and on a replica set, and takes no other step.
+"""Replaces release 0.5.0 or a later one with this build under load, on one node and on a replica set.
 
-The configuration file and the restricted database roles are those that the earlier release, 0.2.0 or later, set up.
-With --project, they come from its `pillion init` and `pillion setup`. The steps of UPGRADING.md for the newer defaults,
-SQL and workers then follow under the same load. From release 0.4.0, so do the steps for going back, and a second upgrade.
+The configuration file and the restricted database roles are those that the earlier release set up. With --project, they come
+from its `pillion init` and `pillion setup`, and this build's SQL and worker are then deployed under the same load.
 """
 
 import argparse
 import json
 import os
-import re
 import sys
 import time
 import urllib.request
@@ -35,11 +33,9 @@ WITHOUT_PROJECT = """\
 postgres.url = "{url}"
 schedule.table = "scheduled_events"
 on.error = "dead-letter"
-on.failure = "pause"
 [subscription.billing]
 topics = {topics}
 """
-DEFAULTS_LINE = re.compile(r"^defaults = .*\n", re.MULTILINE)
 REPLICA_SET = """\
 cluster.postgres = "{url}"
 # A busy machine must not cause elections.
@@ -181,7 +177,7 @@ class Upgrade:
         self.backup = json.loads(self.leader().command("backup now --json"))["number"]
 
     def replace(self, program: str) -> None:
-        """Follows UPGRADING.md: one node at a time, and the leader last."""
+        """Replaces one node at a time, and the leader last."""
         leader = self.leader()
         for node in sorted(self.nodes, key=lambda node: node is leader):
             node.stop()
@@ -191,52 +187,30 @@ class Upgrade:
             self.wait_for_traffic()
         self.replaced_ms = time.time() * 1000
 
-    def has_defaults_line(self) -> bool:
-        return bool(DEFAULTS_LINE.search(self.file.read_text()))
-
-    def switch_defaults(self, program: str, release: str | None) -> None:
-        line = f'defaults = "{release}"\n' if release else ""
-        self.file.write_text(line + DEFAULTS_LINE.sub("", self.file.read_text()))
-        run([program, "config", "check", *self.nodes[0].flags])
-        self.replace(program)
-        self.check_defaults(are_newer=release is not None)
-        self.check_problems()
-
     def settings(self) -> dict[str, Any]:
         return {one["key"]: one["value"] for one in json.loads(self.nodes[0].command("config --json"))}
 
     def check_settings(self, earlier: dict[str, Any]) -> None:
         current = self.settings()
-        if changed := {key: (value, current.get(key)) for key, value in earlier.items() if current.get(key) != value}:
+        kept = earlier.keys() & current.keys()
+        if changed := {key: (earlier[key], current[key]) for key in kept if current[key] != earlier[key]}:
             raise Failed(f"the upgrade has changed these settings: {changed}")
-        print(f"  all {len(earlier)} settings keep their values", flush=True)
+        print(f"  all {len(kept)} settings keep their values", flush=True)
 
     def adopt_this_release(self, program: str) -> None:
-        """Follows the numbered list of UPGRADING.md."""
+        """Deploys this release's SQL and worker."""
         self._run_setup(program)
         self.wait_for_traffic()
         run(["env", f"--chdir={self.folder}", program, "generate", "worker", "python", "--force"])
         self.service.deploy_generated_worker(self.folder / "events.py", self.wait_for_traffic)
-        self.switch_defaults(program, "0.5")
-        if (codes := self.check_problems()) & {"functions-outdated"} or self.settings()["undone.events"] != "skip":
-            raise Failed(f"this release's SQL or defaults do not apply; the problems are {codes}")
+        if "functions-outdated" in self.check_problems():
+            raise Failed("this release's SQL does not apply")
         self.service.check_late_handler(self.folder / "events.py")
         print("  an event without a handler waits for it", flush=True)
 
-    def go_back(self, before: str) -> None:
-        """The new SQL and the new worker keep working with release 0.4.0, and so does that release's worker."""
-        self.switch_defaults(before, "0.4")
-        self.service.deploy_released_worker(self.wait_for_traffic)
-        print("  went back", flush=True)
-
-    def check_defaults(self, are_newer: bool) -> None:
-        """The original defaults show aborted records and copy the slot for backups. The newer ones do neither."""
-        leader = self.leader()
-        if shows_aborted_record(leader.address) == are_newer:
-            raise Failed(f"the broker {'shows' if are_newer else 'hides'} an aborted record")
-        copies = "SELECT 1 FROM pg_replication_slots WHERE slot_name LIKE '%backup%'"
-        wait_for("backups to follow the defaults", lambda: bool(self.postgres.query(copies)) != are_newer, pause=1)
-        print(f"  the {'newer' if are_newer else 'original'} defaults apply", flush=True)
+    def check_committed_view(self) -> None:
+        if shows_aborted_record(self.leader().address):
+            raise Failed("the broker shows an aborted record")
 
     def _wait_for_writes(self) -> None:
         [[count]] = self.postgres.query("SELECT count(*) FROM outbox")
@@ -317,26 +291,13 @@ def header(record: dict[str, Any], name: str) -> str:
     return next(one["value"] for one in record["headers"] if one["key"] == name)
 
 
-def follow_further_steps(upgrade: Upgrade, program: str, before: str) -> None:
-    is_from_0_4 = upgrade.has_defaults_line()
-    upgrade.check_defaults(are_newer=is_from_0_4)
-    if is_from_0_4:
-        upgrade.adopt_this_release(program)
-        upgrade.go_back(before)
-        upgrade.replace(program)
-    else:
-        upgrade.switch_defaults(program, "0.4")
-        upgrade.switch_defaults(program, None)
-    upgrade.adopt_this_release(program)
-
-
 def main() -> None:
     sizes = {"node": 1, "replica-set": 3}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=os.path.abspath, help="the program")
     parser.add_argument("--before", type=os.path.abspath, required=True, help="the earlier release's program")
     parser.add_argument("--only", choices=sizes)
-    parser.add_argument("--project", action="store_true", help="start from the project of release 0.3.0 or 0.4.0")
+    parser.add_argument("--project", action="store_true", help="start from the earlier release's project")
     options = parser.parse_args()
     for name in [options.only] if options.only else sizes:
         print(f"{name}:", flush=True)
@@ -346,9 +307,10 @@ def main() -> None:
             settings = upgrade.settings()
             upgrade.replace(options.pillion)
             upgrade.check_problems()
+            upgrade.check_committed_view()
             if options.project:
                 upgrade.check_settings(settings)
-                follow_further_steps(upgrade, options.pillion, options.before)
+                upgrade.adopt_this_release(options.pillion)
             upgrade.check_letter()
             upgrade.check_events()
             upgrade.check_backups()

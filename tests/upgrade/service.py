@@ -69,13 +69,6 @@ class Service:
         self._released_worker.join(30)
         wait_for_traffic()
 
-    def deploy_released_worker(self, wait_for_traffic: Callable[[], None]) -> None:
-        self._start_released_worker()
-        wait_for_traffic()
-        self._generated_worker.stop()
-        self._generated_worker = None
-        wait_for_traffic()
-
     def check_late_handler(self, file: Path) -> None:
         """Sends an event of a new type, and starts its handler once the event is set aside."""
         kind = f"New{len(self.handled())}"

@@ -119,7 +119,7 @@ fn own_rows() -> Vec<Setting> { vec![
         "the time in milliseconds after which a log is synced to disk").applied(AtRunTime),
     Setting::new("log.flush.offset.checkpoint.interval.ms", millis(Int, 0).duration(1),
         "60000", field!(log.offset_checkpoint_interval), "how often the checkpoint files are written"),
-    Setting::new("log.retention.basis", choice(&[("timestamp", false), ("append", true)]), "timestamp", field!(log.topics.retains_from_append),
+    Setting::new("log.retention.basis", choice(&[("timestamp", false), ("append", true)]), "append", field!(log.topics.retains_from_append),
         "the start of a record's retention time: its timestamp, as in Kafka, or its append if that is later"),
     Setting::new("log.retention.check.interval.ms", millis(Long, 1).duration(1),
         "300000", field!(log.retention_check_interval),
@@ -144,6 +144,6 @@ fn own_rows() -> Vec<Setting> { vec![
     Setting::new("producer.id.expiration.ms", millis(Int, 1).duration(1),
         "86400000", field!(log.producer_id_expiration),
         "how long the broker keeps the state of an idle producer").applied(AtRunTime),
-    Setting::new("transaction.visibility", choice(&[("all", false), ("committed", true)]), "all", field!(log.topics.has_committed_view),
+    Setting::new("transaction.visibility", choice(&[("all", false), ("committed", true)]), "committed", field!(log.topics.has_committed_view),
         "the batches that consumers are sent: all, as in Kafka, or only committed records, whatever their isolation level"),
 ] }

@@ -25,7 +25,7 @@ pub(crate) struct Advance {
 }
 
 impl BrokerState {
-    /// Commits offset 0 in the partitions that `topic` lacks to have `count` (`group.added.partitions.reset=earliest`). Blocks.
+    /// Commits offset 0 in the partitions that `topic` lacks to have `count`. Blocks.
     ///
     /// A consumer finds a new partition up to five minutes after a producer. With `auto.offset.reset=latest`, which is the
     /// default of most clients, it would skip the records of that time.
@@ -33,9 +33,6 @@ impl BrokerState {
     /// # Errors
     /// A coordinator's error. The partitions must not be added then.
     pub(crate) fn start_groups_in_added_partitions(&self, topic: &Topic, count: i32) -> Result<(), ErrorCode> {
-        if !self.config.reads_added_partitions {
-            return Ok(());
-        }
         let deadline = Instant::now() + TIMEOUT;
         let mut advances = Vec::new();
         for shard in self.groups.shards() {

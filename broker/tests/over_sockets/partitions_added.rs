@@ -68,20 +68,18 @@ fn what_is_no_increase_or_names_other_nodes_is_refused() {
 }
 
 #[test]
-fn only_the_setting_starts_a_topics_groups_at_the_beginning_of_added_partitions() {
-    for (reset, expected) in [("client", -1), ("earliest", 0)] {
-        let broker = TestBroker::fresh(&[("group.added.partitions.reset", reset)]);
-        let mut client = member::coordinator(&broker);
-        let id = create_topic(&mut client, "t", 1, &[]);
-        create_topic(&mut client, "other", 1, &[]);
-        assert_eq!(member::commit(&mut client, "reader", "t", 0, 7), 0);
-        assert_eq!(member::commit(&mut client, "stranger", "other", 0, 0), 0);
-        member::join(&mut client, "reader", 5);
-        assert_eq!(add(&mut client, "t", 2, None, false), 0);
-        let offsets = [("reader", 0), ("reader", 1), ("stranger", 1)]
-            .map(|(group, partition)| member::fetch(&mut client, group, ("t", id), partition, 8).committed_offset);
-        assert_eq!(offsets, [7, expected, -1]);
-    }
+fn a_topics_groups_start_at_the_beginning_of_added_partitions() {
+    let broker = TestBroker::fresh(&[]);
+    let mut client = member::coordinator(&broker);
+    let id = create_topic(&mut client, "t", 1, &[]);
+    create_topic(&mut client, "other", 1, &[]);
+    assert_eq!(member::commit(&mut client, "reader", "t", 0, 7), 0);
+    assert_eq!(member::commit(&mut client, "stranger", "other", 0, 0), 0);
+    member::join(&mut client, "reader", 5);
+    assert_eq!(add(&mut client, "t", 2, None, false), 0);
+    let offsets = [("reader", 0), ("reader", 1), ("stranger", 1)]
+        .map(|(group, partition)| member::fetch(&mut client, group, ("t", id), partition, 8).committed_offset);
+    assert_eq!(offsets, [7, 0, -1]);
 }
 
 #[test]

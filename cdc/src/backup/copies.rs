@@ -84,9 +84,9 @@ pub fn uses_slot(config: &ConnectorConfig) -> bool {
     config.source_options.mode != SourceMode::Polling
 }
 
-/// Whether it fills a gap from its outbox by itself.
+/// Whether it fills a gap from its outbox by itself, so that a recovery can take the place of the copies.
 pub fn recovers(config: &ConnectorConfig) -> bool {
-    uses_slot(config) && config.kafka.recovers && !config.capture.is_enabled()
+    uses_slot(config) && config.recovers() && !config.capture.is_enabled()
 }
 
 /// Whether its progress records how far it has published its outbox.
@@ -99,16 +99,9 @@ pub fn published_until_ms(config: &ConnectorConfig) -> Option<i64> {
     config.status.progress().published_until_ms()
 }
 
-/// Whether its settings let a recovery take the place of the copies. Pruning by a row's own time could delete a row that was
-/// published after the newest backup.
-pub fn can_restore_from_table(config: &ConnectorConfig) -> bool {
-    let keeps_rows = config.kafka.outbox_retention.is_none() || config.kafka.retains_from_publication;
-    recovers(config) && keeps_rows
-}
-
-/// Applies `backup.slot.copies=if-needed` to a connector that has not started yet.
+/// Lets a connector that has not started yet do without copies for as long as its outbox keeps the rows.
 pub fn prefer_table(config: &ConnectorConfig) {
-    if can_restore_from_table(config) {
+    if recovers(config) {
         config.status.table_restore().enable();
     }
 }

@@ -14,9 +14,8 @@ mod rewind;
 pub use crate::status::RestoreSource;
 pub(crate) use copies::read as read_copies;
 pub use copies::{
-    RetainedCopy, SlotCopy, SlotUse, can_restore_from_table, copy_slot, drop_copy, has_anchor, is_copy_of,
-    is_streaming, list_copies, prefer_table, published_until_ms, recovers, restore_source, slot_of_progress_topic,
-    slot_use, uses_slot,
+    RetainedCopy, SlotCopy, SlotUse, copy_slot, drop_copy, has_anchor, is_copy_of, is_streaming, list_copies,
+    prefer_table, published_until_ms, recovers, restore_source, slot_of_progress_topic, slot_use, uses_slot,
 };
 pub use error::SlotCopyError;
 pub use identity::{DatabaseIdentity, Kinship};

@@ -111,7 +111,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
         if !is_covered(position) {
             recreate(&control, copy).await?;
             position = Some(Lsn::new(copy.lsn));
-            if config.kafka.recovers
+            if config.recovers()
                 && let Ok(now) = sample(&control).await
             {
                 DatabaseNote::Claim.store(&control, &config.slot, now.time_ms).await;
@@ -158,7 +158,7 @@ async fn restored_progress(
     let connected = KafkaCluster::new(config).connect(&source).await;
     let mut publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     let progress = publisher.progress().cloned();
-    if config.kafka.recovers
+    if config.recovers()
         && let Some(progress) = &progress
     {
         config.status.progress().restored();

@@ -42,16 +42,14 @@ pub struct KafkaOptions {
     pub(crate) leadership: Option<Leadership>,
     pub(crate) schedule: ScheduleOptions,
     pub(crate) outbox_retention: Option<Duration>,
-    /// `outbox.retention.basis=publication`.
-    pub(crate) retains_from_publication: bool,
     /// `topic.key.partitions=original`.
     pub(crate) keeps_original_partitions: bool,
     /// See [`declare_topic`].
     pub(crate) declared_topics: std::collections::BTreeMap<String, Option<i32>>,
     /// `max.routed.partitions`.
     pub(crate) routed_partitions_max: Option<usize>,
-    /// `on.gap=recover`.
-    pub(crate) recovers: bool,
+    /// `on.gap=recover`. See [`ConnectorConfig::recovers`](super::ConnectorConfig::recovers).
+    pub(super) may_recover: bool,
     /// `undone.events=skip`.
     pub(crate) skips_undone: bool,
     /// The time of `pillion recover --undone-since`, in milliseconds since 1970.
@@ -97,17 +95,15 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "the time after which the connector closes an unused connection to the cluster"),
     Row::new("producer.compression.type", codec(), "none", field!(compression),
         "the codec with which the connector compresses its batches"),
-    Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "current", field!(keeps_original_partitions),
+    Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "original", field!(keeps_original_partitions),
         "with on.partitions.changed=allow, the partitions for a captured table's keys: all current ones, or those that the topic had at first"),
-    Row::new("max.routed.partitions", routed_partitions(), "-1", field!(routed_partitions_max),
+    Row::new("max.routed.partitions", routed_partitions(), "800", field!(routed_partitions_max),
         "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; such a row becomes a dead letter with on.error=dead-letter, and otherwise fails the connector"),
     Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
-        "the age at which the process deletes published outbox rows"),
-    Row::new("outbox.retention.basis", choice(&[("timestamp", false), ("publication", true)]), "timestamp", field!(retains_from_publication),
-        "the start of a row's retention time: the time in the row, or its publication if that is later"),
-    Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "stop", field!(recovers),
-        "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table"),
-    Row::new("undone.events", choice(&[("deliver", false), ("skip", true)]), "deliver", field!(skips_undone),
+        "the time after their publication at which the process deletes outbox rows"),
+    Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "recover", field!(may_recover),
+        "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table, and needs delivery=exactly-once"),
+    Row::new("undone.events", choice(&[("deliver", false), ("skip", true)]), "skip", field!(skips_undone),
         "what subscriptions do with published events whose transactions the database has lost in a failover or a restore"),
 ]);
 
@@ -163,11 +159,10 @@ impl Default for KafkaOptions {
             compression: Compression::None,
             leadership: None,
             outbox_retention: None,
-            retains_from_publication: false,
             keeps_original_partitions: false,
             declared_topics: Default::default(),
             routed_partitions_max: None,
-            recovers: false,
+            may_recover: false,
             skips_undone: false,
             undone_since_ms: None,
             configured: Vec::new(),

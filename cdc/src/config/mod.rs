@@ -59,9 +59,9 @@ pub enum OnError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnFailure {
     /// The process exits.
-    #[default]
     Stop,
     /// The failure is reported and the connector is retried, while the broker and other connectors keep running.
+    #[default]
     Pause,
 }
 
@@ -71,9 +71,9 @@ pub enum OnFailure {
 pub enum OnPartitionsChanged {
     /// The connector stops before the first record that would go by the new number: who reads must be through with the
     /// old partitions first, or it sees a key's events out of order.
-    #[default]
     Stop,
     /// Keys go where the new number puts them.
+    #[default]
     Allow,
 }
 
@@ -113,13 +113,13 @@ pub struct ConnectorConfig {
     pub router: RouterOptions,
     /// `topic.creation.*`: how topics are made that are missing. Default: as the broker makes them.
     pub topic_creation: TopicCreation,
-    /// `on.partitions.changed`: `stop` (default) or `allow`.
+    /// `on.partitions.changed`: `stop` or `allow` (default).
     pub on_partitions_changed: OnPartitionsChanged,
     /// `delivery`: `exactly-once` (default) or `at-least-once`.
     pub delivery: Delivery,
     /// `on.error`: `stop` (default), `skip` or `dead-letter`.
     pub on_error: OnError,
-    /// `on.failure`: `stop` (default) or `pause`. Only [`Connector::run_on_thread`](crate::Connector::run_on_thread)
+    /// `on.failure`: `stop` or `pause` (default). Only [`Connector::run_on_thread`](crate::Connector::run_on_thread)
     /// applies it.
     pub on_failure: OnFailure,
     /// `dead.letter.topic`: where `on.error=dead-letter` sends rows to. Default `outbox.dead-letter`, or
@@ -253,6 +253,11 @@ impl ConnectorConfig {
         (is_replicated && !self.capture.is_enabled() && self.message_prefix != "none").then_some(&self.message_prefix)
     }
 
+    /// Whether a gap is filled without an operator. A recovery needs the progress that only exactly-once delivery stores.
+    pub fn recovers(&self) -> bool {
+        self.kafka.may_recover && self.delivery == Delivery::ExactlyOnce
+    }
+
     /// What [`crate::outbox`] and [`crate::checks`] need to know.
     pub fn source(&self) -> Source {
         Source { tables: self.tables.clone(), publication: self.publication.clone(), slot: self.slot.clone() }
@@ -280,7 +285,8 @@ impl ConnectorConfig {
         let reason = "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune --older-than 7d` instead";
         require(!is_pruned || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
         let reason = "on.gap=recover needs the stored progress of exactly-once";
-        require(!self.kafka.recovers || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
+        let asks_for_recovery = self.kafka.may_recover && self.capture.given.0.contains("on.gap");
+        require(!asks_for_recovery || self.recovers(), "delivery", &"at-least-once", reason);
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;

@@ -114,7 +114,7 @@ impl Connector {
             let source = PollingSource::new(&config);
             return run::run(config, source, &cluster, cancelled).await;
         }
-        if config.kafka.recovers {
+        if config.recovers() {
             return Box::pin(recovery::unattended::run(config, &cluster, cancelled)).await;
         }
         // Also without `snapshot=initial`: a snapshot that was interrupted is always finished.

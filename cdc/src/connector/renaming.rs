@@ -141,7 +141,7 @@ impl Slot {
     fn refusal(&self, config: &ConnectorConfig) -> Option<String> {
         let (Self { name, publication, .. }, own) = (self, Selector::new(&config.tables));
         // Naming another slot asks for a new stream, unless `on.gap=recover` asks for every row.
-        if *name != config.slot && config.kafka.has_named_slot && !config.kafka.recovers {
+        if *name != config.slot && config.kafka.has_named_slot && !config.recovers() {
             return None;
         }
         let is_same_kind = self.has_deletes == config.capture.is_enabled() || *publication == config.publication;

@@ -52,7 +52,7 @@ pub(crate) async fn warnings(client: &Client, config: &ConnectorConfig) -> Resul
         synchronous_standby(client, slot).await?.map(|found| found.warning().to_owned()).into_iter().collect();
     let lacks_failover = slot::read(client, slot).await?.is_some_and(|state| !state.is_failover);
     let patroni = "select from pg_stat_activity where application_name like 'Patroni%'";
-    if lacks_failover && !config.kafka.recovers && !client.query(patroni, &[]).await?.is_empty() {
+    if lacks_failover && !config.recovers() && !client.query(patroni, &[]).await?.is_empty() {
         warnings.push(format!(
             "Patroni manages this server, and drops unknown slots after a restart. Check that `slots` or `ignore_slots` in its dynamic configuration covers slot {slot}"
         ));
@@ -67,7 +67,7 @@ pub(crate) async fn warnings(client: &Client, config: &ConnectorConfig) -> Resul
         return Ok(warnings);
     }
     let Some(synchronized) = row.try_get::<_, Option<String>>(1)? else {
-        if config.kafka.recovers {
+        if config.recovers() {
             return Ok(warnings);
         }
         warnings.push(format!(

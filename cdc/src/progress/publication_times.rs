@@ -1,4 +1,4 @@
-//! The times by which rows had been published, for `outbox.retention.basis=publication`. Pure.
+//! The times by which rows had been published, from which `outbox.retention.ms` counts. Pure.
 //!
 //! A row does not record when it was published. So each run of pruning notes the transaction that the connector has
 //! passed, and a run one retention later may delete the rows before that transaction. Losing a note only keeps rows longer.

@@ -31,7 +31,7 @@ pub(crate) async fn refusal(
         catalog.members().all(|member| member.published.is_none())
     } else {
         // Such an outbox replaces its slot by itself, and publishes the missed rows from the table.
-        let recovers = config.kafka.recovers && !config.capture.is_enabled();
+        let recovers = config.recovers() && !config.capture.is_enabled();
         catalog.publication.is_none() && !recovers
     };
     let is_readable = |slot: slot::SlotState| !slot.is_lost() && slot.database == config.postgres.database();

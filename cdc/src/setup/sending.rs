@@ -1,6 +1,6 @@
-//! The SQL functions `emit`, `schedule` and `cancel`, which stand beside a project's outbox.
+//! The SQL functions `emit`, `schedule` and `cancel`, which stand beside an outbox in pillion's own schema.
 
-use super::service::is_project_schema;
+use super::service::is_managed_schema;
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, TableName};
@@ -14,7 +14,7 @@ const FUNCTIONS: [(&str, &str); 3] = [
 
 /// The functions have short names, so they exist only in a schema that belongs to pillion.
 fn has_functions(outbox: &TableName) -> bool {
-    is_project_schema(&outbox.schema) && outbox.name == "outbox"
+    is_managed_schema(&outbox.schema) && outbox.name == "outbox"
 }
 
 /// The statement that creates the missing functions of this outbox, if it has any.

@@ -8,12 +8,12 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns};
 
-/// The schema of a project's tables. A table outside it belongs to the service's migrations.
-pub const PROJECT_SCHEMA: &str = "pillion";
+/// The schema whose tables pillion creates and owns. A table outside it belongs to the service's migrations.
+pub const MANAGED_SCHEMA: &str = "pillion";
 
-/// The schema that takes the place of [`PROJECT_SCHEMA`] for a service that shares its database with others.
+/// The schema that takes the place of [`MANAGED_SCHEMA`] for a service that shares its database with others.
 pub fn service_schema(service: &str) -> String {
-    format!("{PROJECT_SCHEMA}_{service}")
+    format!("{MANAGED_SCHEMA}_{service}")
 }
 
 /// Whether [`service_schema`] can return this name. Such a name needs no quotes in SQL.
@@ -22,9 +22,9 @@ pub fn is_service_schema(schema: &str) -> bool {
     is_plain && schema.starts_with(&service_schema(""))
 }
 
-/// Whether the schema has a project's tables.
-pub fn is_project_schema(schema: &str) -> bool {
-    schema == PROJECT_SCHEMA || is_service_schema(schema)
+/// Whether pillion creates and owns the schema's tables.
+pub fn is_managed_schema(schema: &str) -> bool {
+    schema == MANAGED_SCHEMA || is_service_schema(schema)
 }
 
 /// The statements that create the tables and functions with which a service sends events, and nothing that publishes them.

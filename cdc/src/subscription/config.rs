@@ -15,6 +15,11 @@ use crate::router::is_topic_name;
 /// Leaves room for the longest suffix within PostgreSQL's 63 bytes.
 const TABLE_NAME_BYTES_MAX: usize = 47;
 
+/// The shortest default time for which delivered events are remembered. It covers the outboxes of other processes.
+pub const DEFAULT_ID_RETENTION_MIN: Duration = Duration::from_secs(21 * 24 * 3600);
+/// The longest limited time for which they are remembered, which is a hundred years.
+pub const ID_RETENTION_MAX: Duration = Duration::from_secs(3_153_600_000);
+
 /// The settings of one subscription.
 #[derive(Debug, Clone)]
 pub struct SubscriptionConfig {
@@ -42,7 +47,8 @@ pub struct SubscriptionConfig {
     pub senders: Senders,
     pub(super) starts_at_end: bool,
     pub(super) id_header: Option<String>,
-    pub(super) retention: Duration,
+    /// `None` keeps the ids for ever.
+    pub(super) id_retention: Option<Duration>,
     pub(super) record_bytes_max: usize,
     pub(super) on_failure: OnFailure,
     pub(crate) auto_init: bool,
@@ -61,8 +67,8 @@ static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
         "the start in a topic that exists when it is first subscribed; later topics and partitions are read from their start"),
     Row::new("deduplicate.header", text("a header name, or none").matching(|it| !it.is_empty()).or_none("none"), "id", field!(id_header),
         "the header with the event's id; a record that repeats the topic, key, id, type and payload of an earlier one is skipped"),
-    Row::new("deduplicate.retention.ms", number::<u64>(1000..=3_153_600_000_000).duration(1), "604800000", field!(retention),
-        "the time for which delivered events are remembered"),
+    Row::new("deduplicate.retention.ms", id_retention(), "-1", field!(id_retention),
+        "the time for which delivered events are remembered; if every outbox is pruned, the default is three times the longest outbox.retention.ms, and at least 21 days"),
     Row::new("max.pending", number(1..=1_000_000_000), "10000", field!(pending_max),
         "the number of events in the table at which delivery waits for the handlers"),
     Row::new("max.record.bytes", number(1024..=1 << 26), "2097152", field!(record_bytes_max),
@@ -95,7 +101,7 @@ impl SubscriptionConfig {
             senders: Senders::default(),
             starts_at_end: false,
             id_header: None,
-            retention: Duration::ZERO,
+            id_retention: None,
             record_bytes_max: 0,
             on_failure: OnFailure::Pause,
             auto_init: false,
@@ -127,11 +133,21 @@ impl SubscriptionConfig {
         move |topic| selection.as_ref().is_ok_and(|it| it.is_match(topic))
     }
 
+    /// The time for which checkpoints and the fingerprints of ignored events are kept. No rebuilt topic needs them.
+    pub(super) fn history_retention(&self) -> Duration {
+        self.id_retention.unwrap_or(DEFAULT_ID_RETENTION_MIN)
+    }
+
     /// One regular expression for all subscribed topics.
     pub(super) fn selection(&self) -> String {
         let names = self.topics.iter().map(|name| regex_lite::escape(name));
         format!("^(?:{})$", names.chain(self.pattern.clone()).collect::<Vec<_>>().join("|"))
     }
+}
+
+fn id_retention() -> Parser<Option<Duration>> {
+    let milliseconds = number::<u64>(1000..=ID_RETENTION_MAX.as_millis() as i128);
+    milliseconds.expecting("1000 or more, or -1 for ever").duration(1).or_none("-1")
 }
 
 fn topics() -> Parser<Vec<String>> {

@@ -19,7 +19,7 @@ use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::{identifier, literal, shell_word};
 use crate::postgres::server::IS_READ_ONLY;
 use crate::postgres::{Control, ControlError, ask};
-use crate::setup::service::is_project_schema;
+use crate::setup::service::is_managed_schema;
 
 /// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
 ///
@@ -79,7 +79,7 @@ impl<'a> Database<'a> {
                 )));
             }
             Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
-            Some(missing) if is_project_schema(&table.schema) => {
+            Some(missing) if is_managed_schema(&table.schema) => {
                 return Err(Fatal(format!(
                     "{}.{missing} does not exist in database {}. Run `pillion setup {name} --role {} --apply` \
                      with an administrator's database URL",
@@ -167,7 +167,7 @@ impl<'a> Database<'a> {
         }
         let SubscriptionConfig { name, table, .. } = self.config;
         let command = match table.schema.as_str() {
-            schema if is_project_schema(schema) => format!("`pillion setup {name} --apply`"),
+            schema if is_managed_schema(schema) => format!("`pillion setup {name} --apply`"),
             _ => format!("`pillion subscription init {name} --apply`"),
         };
         Err(Fatal(format!(

@@ -88,7 +88,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         let is_current = status.update(|it| it.has_caught_up && it.error.is_none()) && config.senders.are_publishing();
         if !is_delivering || !is_current {
             interrupted = Instant::now();
-        } else if interrupted.elapsed() >= SETTLING_TIME.min(config.retention / 10) {
+        } else if interrupted.elapsed() >= SETTLING_TIME.min(config.history_retention() / 10) {
             prune(&database, next).await?;
         }
         // Only a delivery or a change of the types fills an empty table. A round that has used up its time may have left expired ids.
@@ -139,14 +139,15 @@ fn store_queue(status: &mut SubscriptionSnapshot, queue: Queue, trend: &mut Tren
 
 /// Deletes the rows that are older than the retention, until none is left or the deadline has passed.
 async fn prune(database: &Database<'_>, deadline: Instant) -> Result<()> {
-    let seconds = database.config.retention.as_secs_f64();
+    let seconds = database.config.history_retention().as_secs_f64();
     let expired = |table: &str| {
         format!(
             "WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table} WHERE stored_at < now() - make_interval(secs => {seconds})
                 ORDER BY stored_at LIMIT {PRUNED_ROWS_MAX} FOR UPDATE SKIP LOCKED))"
         )
     };
-    let mut statements = Vec::from(["_checkpoints", "_ids"].map(|suffix| {
+    let suffixes = std::iter::once("_checkpoints").chain(database.config.id_retention.map(|_| "_ids"));
+    let mut statements = Vec::from_iter(suffixes.map(|suffix| {
         let table = database.name(suffix);
         format!("WITH pruned AS (DELETE FROM {table} {} RETURNING 1) SELECT count(*) FROM pruned", expired(&table))
     }));

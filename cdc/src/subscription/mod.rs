@@ -46,7 +46,7 @@ mod trend;
 mod undone_events;
 mod worker_version;
 
-pub use config::{SubscriptionConfig, subscription_settings};
+pub use config::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX, SubscriptionConfig, subscription_settings};
 pub use database::apply;
 pub use deletions::{Deletion, Deletions};
 pub use error::SubscriptionError;

@@ -26,7 +26,7 @@ pub async fn remembered_for(config: &SubscriptionConfig) -> Duration {
         );
         Duration::try_from_secs_f64(database.value::<Option<f64>>(&age).await.ok()??).ok()
     };
-    since_loss.await.unwrap_or(Duration::MAX).min(config.retention)
+    since_loss.await.unwrap_or(Duration::MAX).min(config.id_retention.unwrap_or(Duration::MAX))
 }
 
 /// The copy of the offsets in the consumer group, whose ACL is optional.

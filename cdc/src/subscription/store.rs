@@ -117,7 +117,7 @@ impl<'a> Store<'a> {
             literal(&position.topic),
             position.partition,
             position.last_offset,
-            self.database.config.retention.as_secs_f64() / 2.0
+            self.database.config.history_retention().as_secs_f64() / 2.0
         );
         self.database.value(&query).await
     }

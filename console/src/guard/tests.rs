@@ -67,16 +67,11 @@ fn a_list_allows_its_names_localhost_and_ip_addresses() {
 }
 
 #[test]
-fn without_a_list_only_a_loopback_listener_checks_names() {
-    let default_for = |address: &str| AllowedHosts::default_for(address.parse().unwrap());
-    assert_eq!((default_for("127.0.0.1:1"), default_for("0.0.0.0:1")), (AllowedHosts::Loopback, AllowedHosts::Unset));
-}
-
-#[test]
-fn an_unlisted_name_cannot_administer_a_console_that_listens_on_all_addresses() {
-    let guard = with(AllowedHosts::default_for(([0, 0, 0, 0], 9180).into()), true);
-    for (host, status) in [("rebound.example:9180", 403), ("localhost:9180", 200), ("10.0.0.1:9180", 200)] {
-        assert_eq!(check(&guard, Method::GET, &[("host", host)]), 200, "{host}");
+fn without_a_list_a_console_on_all_addresses_accepts_only_its_own_name() {
+    let guard = with(AllowedHosts::default_for(([0, 0, 0, 0], 9180).into(), Some("pillion:9180")), true);
+    for (host, status) in [("rebound.example:9180", 403), ("pillion:9180", 200), ("localhost", 200), ("10.0.0.1", 200)]
+    {
+        assert_eq!(check(&guard, Method::GET, &[("host", host)]), status, "{host}");
         assert_eq!(check(&guard, Method::POST, &[("host", host), ("x-pillion-console", "1")]), status, "{host}");
     }
 }

@@ -56,7 +56,7 @@ codes! {
         "The broker could not create a topic of `declared.topics`, or add its partitions.",
         "Remove the cause or correct the entry, and restart pillion.";
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
-        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. In a project, a group without members is listed only if it belongs to a long-running service. It is then critical once its records have waited for `ui.stuck.time.ms`.",
+        "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. A group without members is listed only if it belongs to a long-running service. It is then critical once its records have waited for `ui.stuck.time.ms`.",
         "Start or fix its consumers. If the group was renamed or is no longer used, run `pillion group delete NAME`.";
     ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
         "In the last hour, a `read_uncommitted` or kafka-go consumer fetched records of an aborted transaction.",

@@ -26,9 +26,8 @@ connectors: {}
 #   num.partitions: 6
 #   connector.order.auto.init: true
 #   listener.security.protocol.map: CLIENT:SASL_SSL
-settings:
-  # For a new release without `config`, add the settings of deploy/helm/unattended.yaml.
-  on.failure: pause # a failed connector is reported and retried, while the broker keeps running
+#   outbox.retention.ms: 7d
+settings: {}
 
 # More environment variables, in Kubernetes' format, such as PILLION_SASL_SCRAM_USERS or OTEL_EXPORTER_OTLP_ENDPOINT.
 env: []

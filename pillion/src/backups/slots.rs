@@ -69,7 +69,7 @@ impl Slots {
         source: Option<BackupSource>,
         state: watch::Sender<BackupState>,
     ) -> Self {
-        if backups.prefers_tables && backups.destination.is_some() {
+        if backups.destination.is_some() {
             connectors.iter().for_each(|connector| prefer_table(&connector.config));
         }
         let connector = |it: &config::Connector| Connector {

@@ -102,9 +102,8 @@ impl<'a> Takeover<'a> {
         }
         if all.is_empty() {
             // Without copies, a used slot is the only trace that backups leave in the database.
-            let trace = if self.configuration.backup.prefers_tables { SlotUse::Read } else { SlotUse::BackedUp };
             let had_backups = self.broker.data_directory.join("meta.properties").exists()
-                || activity.heartbeats.is_empty() && guard.evidence().await.is_ok_and(|it| it >= trace);
+                || activity.heartbeats.is_empty() && guard.evidence().await.is_ok_and(|it| it >= SlotUse::Read);
             ensure!(
                 !had_backups,
                 "an earlier data directory should have left backups, but {} has none; check backup.url, and that its volume \

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use pillion_cdc::internal::ownership::{PROJECT_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_service_schema, service_schema};
 use toml::{Table, Value};
 
-use super::project::FILE;
+use super::project::{Candidate, FILE, subfolder_advice};
 use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference, section_name};
 use crate::config;
 
@@ -78,6 +78,9 @@ impl Arguments {
 impl AddService {
     fn execute(self) -> Result<()> {
         let path = self.file.display();
+        if let (false, Some(Candidate::Above(file))) = (self.file.exists(), Candidate::find()) {
+            anyhow::bail!(subfolder_advice(&file));
+        }
         ensure!(self.file.exists(), "{path} does not exist. Create a project with `pillion init {}`", self.name);
         let existing = config::read_toml(&self.file).map_err(anyhow::Error::msg)?;
         let text = fs::read_to_string(&self.file).with_context(|| format!("cannot read {path}; save it as UTF-8"))?;
@@ -138,7 +141,7 @@ impl AddService {
         let path = self.file.display().to_string();
         let file = pillion_cdc::internal::shell_word(&path).unwrap_or_else(|| "FILE".to_owned());
         let flag = if file == FILE { String::new() } else { format!(" --config {file}") };
-        let steps = if schema == PROJECT_SCHEMA {
+        let steps = if schema == MANAGED_SCHEMA {
             let variable = own_variable(name);
             format!(
                 "  1. Create the service's role, and a database that it owns.

@@ -27,8 +27,8 @@ Examples:
 Set up a project's databases with `pillion setup` first. Without a project, --auto-init creates the
 publication and the replication slot at startup.
 
-With on.failure=stop, a connector's fatal error ends the process. A project has on.failure=pause, so
-the connector is retried while the others keep running."
+A connector that fails is retried while the others keep running. With on.failure=stop, its error
+ends the process."
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]

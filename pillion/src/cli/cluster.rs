@@ -132,7 +132,7 @@ impl Cluster {
         else {
             return error.into();
         };
-        let is_project = super::project::Candidate::find().is_some_and(|it| it.is_project);
+        let is_project = super::project::Candidate::find().is_some();
         let start = if is_project { "`pillion dev` or `pillion run`" } else { "`pillion broker`" };
         match cause {
             ConnectionError::Connect { source, .. } if source.kind() == ErrorKind::ConnectionRefused => anyhow!(

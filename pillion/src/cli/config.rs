@@ -10,18 +10,16 @@ use std::io::Write;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use pillion_cdc::internal::subscription::subscription_settings;
-use pillion_settings::{Change, Description};
+use pillion_settings::Change;
 use serde_json::{Value, json};
 
 use super::connectors::print_warnings;
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::project;
 use super::text::Table;
-use crate::config::{self, Configuration, Layers, Part, Parts};
+use crate::config::{self, Layers, Part, Parts};
 
 const EVERYTHING: Parts = Parts { broker: true, connector: true };
-const READ_AS_FALLBACK: &str = "pillion.toml has no line `defaults` with a value of 0.4 or later. `pillion run` reads the file only \
-    because nothing else names a database, and other commands need --config pillion.toml. The newer defaults do not apply either";
 const IS_FOLDER: &str = "pillion.toml is a folder, and was not read. Docker creates one if it mounts a missing file";
 
 /// Show the effective settings and their sources
@@ -137,11 +135,7 @@ impl Arguments {
 
 impl Source {
     fn layers(&self) -> Layers {
-        self.layers_with(&self.configuration)
-    }
-
-    fn layers_with(&self, flags: &ConfigurationFlags) -> Layers {
-        flags.layers(EVERYTHING, |layers| {
+        self.configuration.layers(EVERYTHING, |layers| {
             self.broker.add_to(layers);
             self.replica_set.add_to(layers);
             self.connector.add_to(layers);
@@ -151,12 +145,8 @@ impl Source {
 
 impl Check {
     fn execute(&self) -> Result<()> {
-        let given = &self.source.configuration;
-        let mut flags = ConfigurationFlags { config: given.config.clone(), set: given.set.clone() };
-        flags.add_project_file_if_needed(|flags| {
-            Configuration::read(self.source.layers_with(flags), EVERYTHING).map(drop)
-        });
-        let mut layers = self.source.layers_with(&flags);
+        let flags = &self.source.configuration;
+        let mut layers = self.source.layers();
         // A container may be configured by its environment alone.
         let misses_file =
             flags.config.is_empty() && (layers.is_empty() || std::path::Path::new(project::FILE).exists());
@@ -165,11 +155,7 @@ impl Check {
             Ok(warnings) => (Vec::new(), warnings),
             Err(problems) => (problems, Vec::new()),
         };
-        if project::has_unread_file() {
-            warnings.push(project::UNREAD.to_owned());
-        } else if flags.config.len() > given.config.len() {
-            warnings.push(READ_AS_FALLBACK.to_owned());
-        } else if flags.config.is_empty() && std::path::Path::new(project::FILE).is_dir() {
+        if flags.config.is_empty() && std::path::Path::new(project::FILE).is_dir() {
             warnings.push(IS_FOLDER.to_owned());
         }
 
@@ -215,7 +201,6 @@ impl Keys {
                     "type": key.kind.name(),
                     "takes": key.expected,
                     "default": key.default_value(),
-                    "projectDefault": project_default(key).as_deref().or(key.default_value()),
                     "change": change(key.change),
                     "purpose": key.documentation,
                     "environment": config::environment_name(&name),
@@ -226,23 +211,12 @@ impl Keys {
         }
         let mut table = Table::new(["KEY", "TYPE", "DEFAULT", "APPLIES", "DESCRIPTION"]);
         for (name, _, key) in all {
-            let original = key.default_value().unwrap_or("-");
-            let default = match project_default(key) {
-                Some(value) => format!("{value} in a project, otherwise {original}"),
-                None => original.to_owned(),
-            };
-            let texts = [&name, key.kind.name(), &default, change(key.change), key.documentation];
+            let default = key.default_value().unwrap_or("-");
+            let texts = [&name, key.kind.name(), default, change(key.change), key.documentation];
             table.push(texts.map(str::to_owned));
         }
         Ok(table.write(&mut stdout)?)
     }
-}
-
-/// A setting's value in a new project, if the generated file or its line `defaults` changes it.
-fn project_default(key: &Description) -> Option<String> {
-    let newer = || config::defaults::NEWER_DEFAULTS.iter().find(|newer| newer.key == key.name);
-    let value = super::init::generated_value(key.name).or_else(|| Some(newer()?.generated_value()));
-    value.filter(|value| key.default_value() != Some(value))
 }
 
 fn part(part: Part) -> &'static str {

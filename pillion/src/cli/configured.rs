@@ -48,10 +48,7 @@ impl Configured {
             layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
             source.add_to(layers);
         });
-        let is_project = layers.has_newer_defaults();
-        if is_project {
-            adjust(&mut layers);
-        }
+        adjust(&mut layers);
         let mut configuration = match Configuration::read(layers, Parts { broker: false, connector: true }) {
             // The environment alone may be meant for something else.
             Err(_) if source.postgres.is_none() && flags.config.is_empty() && flags.set.is_empty() => {
@@ -59,8 +56,8 @@ impl Configured {
             }
             read => read?,
         };
-        // The current profile must not take the place of a project's own broker.
-        let default = is_project.then_some(pillion_cdc::internal::DEFAULT_BOOTSTRAP);
+        // The current profile must not take the place of the file's own broker.
+        let default = flags.has_own_file().then_some(pillion_cdc::internal::DEFAULT_BOOTSTRAP);
         let cluster = find_cluster(cluster, &configuration, &configured.process, default)?;
         configuration.direct_connectors(|servers, _| servers.clone_from(&cluster.config.bootstrap_servers));
         configured.subscriptions = configuration.subscriptions.drain(..).map(|it| it.config).collect();

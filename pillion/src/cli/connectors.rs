@@ -36,10 +36,6 @@ pub(super) struct Chosen {
 }
 
 impl ConnectorsFlags {
-    pub(super) fn has_file(&self) -> bool {
-        !self.configuration.config.is_empty()
-    }
-
     /// All that are meant, one at least.
     pub(super) fn all(&self) -> Result<Vec<Chosen>> {
         let chosen = self.read(&self.source)?;

@@ -121,10 +121,7 @@ impl Arguments {
             settings.metrics = chosen.metrics;
             settings.logs = chosen.logs;
         };
-        process::run_adjusted(Kind::Conversation, None, adjust, async {
-            super::project::log_unread_file();
-            self.run(view.as_ref()).await
-        })
+        process::run_adjusted(Kind::Conversation, None, adjust, self.run(view.as_ref()))
     }
 
     /// The folder of `.pillion-dev`; `None` if the addresses are temporary.
@@ -240,8 +237,7 @@ impl Arguments {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
-        layers.add_default("on.failure", "pause");
-        if layers.value("on.failure") == Some("pause") {
+        if layers.value("on.failure") != Some("stop") {
             // The stream keeps a row as it was written, so the developer could not correct it.
             layers.add_default("on.error", "dead-letter");
         }

@@ -20,11 +20,9 @@ use super::status::condition;
 use super::status::problems::Report;
 use super::subscription::Inspection;
 use super::text::{row, without_library_terms, write_columns};
-use crate::config::{BACKUP_URL, BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, ConfigurationError, Layers, Process};
+use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, ConfigurationError, Layers, Process};
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
-const VIEW_ADVICE: &str = "the committed view is off. The line `defaults` turns it on, which can lower each partition's end. Stop \
-    any Spark job before that, and then run it once with failOnDataLoss=false. Do not delete its checkpoint";
 
 /// One finding.
 #[derive(Clone)]
@@ -101,7 +99,7 @@ impl Arguments {
             }
             examined.push((json!({ "connector": null, "subscription": name }), lines));
         }
-        let mut shared = of_broker(layers, self.connectors.has_file()).await;
+        let mut shared = of_broker(layers).await;
         shared.extend(of_process(report, hazards, &chosen).await);
         let all = examined.iter().flat_map(|(_, lines)| lines).chain(&shared);
         let failed = all.filter(|line| line.verdict == Verdict::Failed).count();
@@ -254,14 +252,9 @@ async fn leftovers(chosen: &[Chosen], subscriptions: &[SubscriptionConfig]) -> V
     hazards
 }
 
-/// The findings about the committed view, the replica set and the backups. Only a file shows the broker's own settings.
-async fn of_broker(layers: Layers, has_file: bool) -> Vec<Line> {
+/// The findings about the replica set and the backups.
+async fn of_broker(layers: Layers) -> Vec<Line> {
     let mut lines = Vec::new();
-    let visibility = layers.value("transaction.visibility");
-    let has_view = visibility.map_or(layers.has_newer_defaults(), |value| value == "committed");
-    if has_file && !has_view && !layers.has(BOOTSTRAP_SERVERS) {
-        lines.push(Line::new("view", Verdict::Passed, VIEW_ADVICE));
-    }
     if let Some(url) = layers.value(CLUSTER_POSTGRES) {
         lines.push(match check_arbiter(url, layers.value("cluster.name").unwrap_or("pillion")).await {
             Ok(message) => Line::new("replica set", Verdict::Passed, message),

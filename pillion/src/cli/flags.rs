@@ -6,8 +6,7 @@ use anyhow::Result;
 use clap::{Arg, Args};
 
 use super::cluster::BOOTSTRAP_ALIASES;
-use super::project;
-use crate::config::{self, Configuration, ConfigurationError, Layers, Parts, Process};
+use crate::config::{self, Configuration, Layers, Parts, Process};
 
 const EVERYTHING: Parts = Parts { broker: true, connector: true };
 
@@ -27,18 +26,6 @@ pub(super) struct ConfigurationFlags {
 }
 
 impl ConfigurationFlags {
-    /// Adds the folder's unread file if `pillion run` would fail without it. `read` reads the flags as that command does.
-    pub(super) fn add_project_file_if_needed(&mut self, read: impl Fn(&Self) -> Result<(), ConfigurationError>) {
-        let Some(error) = project::has_unread_file().then(|| read(self).err()).flatten() else { return };
-        self.config.push(project::FILE.into());
-        // The file's own mistakes are reported if nothing else names a database.
-        if error.lacks_only_database || read(self).is_ok() {
-            project::note_read_as_fallback();
-        } else {
-            self.config.pop();
-        }
-    }
-
     /// Puts file, environment and flags on top of each other; `add_flags` adds those of the command itself.
     pub(super) fn read(&self, parts: Parts, add_flags: impl FnOnce(&mut Layers)) -> Result<Configuration> {
         Ok(Configuration::read(self.layers(parts, add_flags), parts)?)
@@ -52,6 +39,11 @@ impl ConfigurationFlags {
     /// The layers for a command beside the process, which takes the same `--set` flags as the process.
     pub(super) fn command_layers(&self, add_flags: impl FnOnce(&mut Layers)) -> Layers {
         self.layers_accepting(Parts { broker: false, connector: true }, EVERYTHING, add_flags)
+    }
+
+    /// Whether one of the files is pillion's own, and not Kafka's or Debezium's.
+    pub(super) fn has_own_file(&self) -> bool {
+        self.config.iter().any(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml")))
     }
 
     /// The process that runs with these settings.
@@ -70,10 +62,6 @@ impl ConfigurationFlags {
         add_flags(&mut layers);
         if parts.broker {
             layers.add_kafka_environment(&variables);
-            if layers.has(config::CLUSTER_POSTGRES) {
-                // Otherwise one row that cannot be published would end each leader in turn.
-                layers.add_default("on.failure", "pause");
-            }
         }
         layers
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Subcommand};
 use clap_complete::Shell;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::ownership::{PROJECT_SCHEMA, is_project_schema};
+use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_managed_schema};
 use pillion_cdc::internal::sending_statements;
 
 use super::CommandLine;
@@ -47,12 +47,12 @@ It creates the outbox, the table of scheduled events, and the functions that wri
 needs no superuser and no logical replication. See docs/testing.md.")]
 struct TestTables {
     /// Schema of the service's tables
-    #[arg(long, value_name = "NAME", default_value = PROJECT_SCHEMA, value_parser = project_schema)]
+    #[arg(long, value_name = "NAME", default_value = MANAGED_SCHEMA, value_parser = managed_schema)]
     schema: String,
 }
 
-fn project_schema(name: &str) -> Result<String, &'static str> {
-    is_project_schema(name).then(|| name.to_owned()).ok_or("expected pillion, or pillion_ and a service's name")
+fn managed_schema(name: &str) -> Result<String, &'static str> {
+    is_managed_schema(name).then(|| name.to_owned()).ok_or("expected pillion, or pillion_ and a service's name")
 }
 
 impl TestTables {

@@ -12,10 +12,7 @@ use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference,
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
-defaults = "0.5"            # use the defaults of this release, also after an upgrade
 on.error = "dead-letter"    # turn a row that cannot be published into a dead letter, and continue
-on.failure = "pause"        # retry a failed connector, while everything else keeps running
-on.gap = "recover"          # after a failover, publish the missed rows from the outbox
 outbox.retention.ms = "7d"  # delete rows this long after they were published
 log.retention.ms = "7d"     # keep events in their topics this long, for redelivery and new services; -1 is for ever
 
@@ -28,16 +25,7 @@ log.retention.ms = "7d"     # keep events in their topics this long, for redeliv
 # A connector publishes a service's outbox. A subscription delivers events to it; remove it if the service takes none.
 "#;
 
-/// The value that the generated file gives a setting, at its top or in a service's sections. A database's URL does not count.
-pub(super) fn generated_value(key: &str) -> Option<String> {
-    let service = Service::alone("app", SHARED_VARIABLE);
-    let text = [SHARED, &service.connector(), &service.subscription()].concat();
-    let mut values = text.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix(" = "));
-    let value = values.next()?.split(['"', '\'']).nth(1)?;
-    (value != service.url).then(|| value.to_owned())
-}
-
-/// Write a pillion.toml for your services, with the settings for running unattended
+/// Write a pillion.toml for your services
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

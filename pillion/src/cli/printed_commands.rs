@@ -14,7 +14,7 @@ fn commands_in(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn parse(root: &mut clap::Command, command: &str) -> Result<(), clap::Error> {
-    let candidate = Candidate { path: project::FILE.into(), is_project: true };
+    let candidate = Candidate::Here(project::FILE.into());
     match project::parse(root, words(command).into_iter().map(Into::into).collect(), Some(&candidate)) {
         Err(error) if error.kind() != ErrorKind::DisplayHelp => Err(error),
         _ => Ok(()),

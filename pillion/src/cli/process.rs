@@ -69,9 +69,6 @@ fn run_boxed(
     // Kept until everything has ended, so that the last spans leave.
     let _telemetry = init_with(&settings)?;
     super::project::log_file();
-    if kind == Kind::Service {
-        super::project::log_unread_file();
-    }
     event_loop()?.block_on(work)
 }
 

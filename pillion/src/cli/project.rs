@@ -1,7 +1,4 @@
-//! Gives a command the project's file without `--config`.
-//!
-//! Only a file that chooses the newer defaults is read in this way, so that an older script keeps its meaning. `pillion run`
-//! and its check also read any other `pillion.toml` if they would fail without it, because no working script depends on that failure.
+//! A project is a folder with `pillion.toml`. This module gives a command that file without `--config`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -9,7 +6,6 @@ use std::fs::{File, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
@@ -30,18 +26,11 @@ const SERVICES: [&str; 3] = ["run", "broker", "cdc"];
 /// The other commands that must not use the databases of `pillion dev` by accident.
 const DEPLOYING: [&str; 3] = ["dev", "setup", "restore"];
 
-/// The project's file of a service, until its log is ready.
-static SERVICE_FILE: OnceLock<String> = OnceLock::new();
-
-/// Whether the folder has a file that the command could use, but has not read.
-static IS_UNREAD: AtomicBool = AtomicBool::new(false);
-
-/// The notice of such a file.
-pub(super) const UNREAD: &str = "this folder's pillion.toml was not read, because it has no line `defaults` with a value of 0.4 or later. \
-    If it has the settings for this command, add --config pillion.toml";
+/// The origin of a service's configuration, until its log is ready.
+static SERVICE_FILES: OnceLock<Files> = OnceLock::new();
 
 /// The way in which a command came by its configuration files.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) enum Files {
     /// It has none, or needs none.
     #[default]
@@ -50,37 +39,40 @@ pub(super) enum Files {
     Named(Vec<String>),
     /// The project's file was added to its command line. `command` is empty for a subcommand.
     Project { path: PathBuf, command: String, uses_databases: bool },
-    /// The folder has a file that the command could use, but has not read.
-    Unread,
+    /// It could use the file of a project, but runs in one of that project's subfolders.
+    Above { path: PathBuf, command: String },
 }
 
-/// A file that a command might read without being told to.
-pub(super) struct Candidate {
-    pub(super) path: PathBuf,
-    pub(super) is_project: bool,
+/// The file that a command might use without being told to.
+pub(super) enum Candidate {
+    /// The file in `PILLION_CONFIG`, or else the one in the current folder.
+    Here(PathBuf),
+    /// The file of the nearest enclosing project. It is not read, because its relative paths would lead elsewhere.
+    Above(PathBuf),
 }
 
 impl Candidate {
-    /// The file in `PILLION_CONFIG`, or else the one in the current folder.
     pub(super) fn find() -> Option<Self> {
-        let inherited = std::env::var_os("PILLION_CONFIG");
-        let path = PathBuf::from(inherited.clone().unwrap_or_else(|| FILE.into()));
-        if !path.is_file() {
-            return None;
+        if let Some(named) = std::env::var_os("PILLION_CONFIG") {
+            return Path::new(&named).is_file().then(|| Self::Here(named.into()));
         }
-        let is_project = config::read_text(&path).is_ok_and(|text| chooses_newer_defaults(&text));
-        (is_project || inherited.is_none()).then_some(Self { path, is_project })
+        if Path::new(FILE).is_file() {
+            return Some(Self::Here(FILE.into()));
+        }
+        let current = std::env::current_dir().ok()?;
+        current.ancestors().skip(1).map(|folder| folder.join(FILE)).find(|path| path.is_file()).map(Self::Above)
+    }
+
+    /// Whether commands read this file without being told to.
+    fn is_found(file: &Path) -> bool {
+        matches!(Self::find(), Some(Self::Here(path)) if path == file)
     }
 }
 
-/// The file is not parsed, so that a project's syntax error is reported instead of making commands ignore the file.
-fn chooses_newer_defaults(text: &str) -> bool {
-    let unquoted = |text: &str| text.split('#').next().unwrap_or_default().trim().replace(['"', '\''], "");
-    let mut assignments = text.split(['\n', '\r']).filter_map(|line| line.split_once('='));
-    assignments.any(|(key, value)| {
-        unquoted(key) == config::defaults::KEY
-            && config::defaults::normalized(&unquoted(value)) != config::defaults::ORIGINAL
-    })
+/// The advice for a command that runs in a subfolder of the project with this file.
+pub(super) fn subfolder_advice(file: &Path) -> String {
+    let file = escaped(&file.display().to_string());
+    format!("this folder has no {FILE}. The project's file is {file}; to use it, run the command in that folder")
 }
 
 /// Parses a command line, and adds the project's file if the command takes one and has none.
@@ -89,32 +81,31 @@ pub(super) fn parse(
     arguments: Vec<OsString>,
     candidate: Option<&Candidate>,
 ) -> Result<(ArgMatches, Files), clap::Error> {
-    let mut is_unread = false;
-    if let Some(Candidate { path, is_project }) = candidate {
-        let mut flag = OsString::from("--config=");
-        flag.push(path);
-        let mut extended = arguments.clone();
-        extended.insert(arguments.iter().position(|it| it == "--").unwrap_or(arguments.len()), flag);
-        if let Ok(matches) = command.try_get_matches_from_mut(extended)
-            && named_files(&matches).len() == 1
-        {
-            if *is_project {
-                let top = matches.subcommand().filter(|(_, inner)| inner.subcommand().is_none());
-                let command = top.map(|(name, _)| name.to_owned()).unwrap_or_default();
-                let mut levels = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
-                let uses_databases = levels.any(|it| it.ids().any(|id| id == FLAG_IDS[0]));
-                return Ok((matches, Files::Project { path: path.clone(), command, uses_databases }));
-            }
-            is_unread = true;
+    if let Some(Candidate::Here(path) | Candidate::Above(path)) = candidate
+        && let Some(matches) = parse_with_file(command, &arguments, path)
+    {
+        let top = matches.subcommand().filter(|(_, inner)| inner.subcommand().is_none());
+        let name = top.map(|(name, _)| name.to_owned()).unwrap_or_default();
+        if let Some(Candidate::Above(_)) = candidate {
+            let files = Files::Above { path: path.clone(), command: name };
+            return Ok((command.try_get_matches_from_mut(arguments)?, files));
         }
+        let mut levels = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1));
+        let uses_databases = levels.any(|it| it.ids().any(|id| id == FLAG_IDS[0]));
+        return Ok((matches, Files::Project { path: path.clone(), command: name, uses_databases }));
     }
     let matches = command.try_get_matches_from_mut(arguments)?;
-    let files = match named_files(&matches) {
-        _ if is_unread => Files::Unread,
-        named if named.is_empty() => Files::None,
-        named => Files::Named(named),
-    };
-    Ok((matches, files))
+    let named = named_files(&matches);
+    Ok((matches, if named.is_empty() { Files::None } else { Files::Named(named) }))
+}
+
+/// The command line with `--config=FILE`; `None` if the command takes no file, or has one.
+fn parse_with_file(command: &mut clap::Command, arguments: &[OsString], file: &Path) -> Option<ArgMatches> {
+    let mut flag = OsString::from("--config=");
+    flag.push(file);
+    let mut extended = arguments.to_vec();
+    extended.insert(arguments.iter().position(|it| it == "--").unwrap_or(arguments.len()), flag);
+    command.try_get_matches_from_mut(extended).ok().filter(|matches| named_files(matches).len() == 1)
 }
 
 fn named_files(matches: &ArgMatches) -> Vec<String> {
@@ -133,8 +124,11 @@ impl Files {
     /// Reports an implicit file, and makes the commands that this process prints find the same configuration.
     pub(super) fn announce(&self) {
         match self {
-            Self::Project { path, command, .. } if SERVICES.contains(&&**command) => {
-                SERVICE_FILE.get_or_init(|| path.display().to_string());
+            Self::Project { command, .. } | Self::Above { command, .. } if SERVICES.contains(&&**command) => {
+                SERVICE_FILES.get_or_init(|| self.clone());
+            }
+            Self::Above { path, .. } => {
+                let _ = writeln!(std::io::stderr(), "note: {}", subfolder_advice(path));
             }
             Self::Project { path, command, uses_databases } => {
                 commands::set_files(&[]);
@@ -147,19 +141,13 @@ impl Files {
                     let _ = writeln!(std::io::stderr(), "Using {name}{databases}");
                 }
             }
-            Self::Named(files)
-                if files == &[FILE]
-                    && Candidate::find().is_some_and(|it| it.is_project && it.path == Path::new(FILE)) =>
-            {
-                commands::set_files(&[]);
-            }
+            Self::Named(files) if files == &[FILE] && Candidate::is_found(Path::new(FILE)) => commands::set_files(&[]),
             // A pipe cannot be read again, and Kafka's and Debezium's files need flags beside them.
             Self::Named(files)
                 if files.iter().all(|it| Path::new(it).is_file()) && files.iter().any(|it| it.ends_with(".toml")) =>
             {
                 commands::set_files(files);
             }
-            Self::Unread => IS_UNREAD.store(true, Ordering::Relaxed),
             Self::Named(_) | Self::None => {}
         }
     }
@@ -183,7 +171,7 @@ fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
 pub(super) fn link_data_directory(file: &Path, data_directory: &Path) -> std::io::Result<()> {
     let own = std::path::absolute(file.with_file_name(DEV_DIRECTORY))?;
     let target = std::path::absolute(data_directory.join(DEV_DIRECTORY))?;
-    if own == target || !Candidate::find().is_some_and(|it| it.is_project && it.path == file) {
+    if own == target || !Candidate::is_found(file) {
         return Ok(());
     }
     std::fs::create_dir_all(&own)?;
@@ -193,28 +181,22 @@ pub(super) fn link_data_directory(file: &Path, data_directory: &Path) -> std::io
     std::os::unix::fs::symlink(target, own.join(DATA_LINK))
 }
 
-pub(super) fn has_unread_file() -> bool {
-    IS_UNREAD.load(Ordering::Relaxed)
-}
-
-/// Notes that the command reads the folder's file after all.
-pub(super) fn note_read_as_fallback() {
-    IS_UNREAD.store(false, Ordering::Relaxed);
-    SERVICE_FILE.get_or_init(|| FILE.to_owned());
-    commands::set_files(&[FILE.to_owned()]);
-}
-
-/// Warns if a service has left the folder's file unread.
-pub(super) fn log_unread_file() {
-    if has_unread_file() {
-        tracing::warn!("{UNREAD}");
+/// Logs the file that a service has read without `--config`, or that it has missed in a subfolder.
+pub(super) fn log_file() {
+    match SERVICE_FILES.get() {
+        Some(Files::Project { path, .. }) => {
+            tracing::info!(file = path.display().to_string(), "using the project's configuration");
+        }
+        Some(Files::Above { path, .. }) => tracing::warn!("{}", subfolder_advice(path)),
+        _ => {}
     }
 }
 
-/// Logs the file that a service has read without `--config`.
-pub(super) fn log_file() {
-    if let Some(file) = SERVICE_FILE.get() {
-        tracing::info!(file, "using the project's configuration");
+/// The text that follows the error of a service in a subfolder, which may have failed before it had a log.
+pub(super) fn failure_advice() -> String {
+    match SERVICE_FILES.get() {
+        Some(Files::Above { path, .. }) => format!("\nnote: {}", subfolder_advice(path)),
+        _ => String::new(),
     }
 }
 
@@ -224,11 +206,9 @@ mod tests {
     use crate::cli::CommandLine;
 
     /// `topic create` accepts only paths that exist.
-    fn files(line: &str, is_project: bool) -> Files {
+    fn files(line: &str, candidate: fn(PathBuf) -> Candidate) -> Files {
         let arguments = format!("pillion {line}").split(' ').map(OsString::from).collect();
-        parse(&mut CommandLine::whole(), arguments, Some(&Candidate { path: "Cargo.toml".into(), is_project }))
-            .unwrap()
-            .1
+        parse(&mut CommandLine::whole(), arguments, Some(&candidate("Cargo.toml".into()))).unwrap().1
     }
 
     #[test]
@@ -241,28 +221,22 @@ mod tests {
             "cdc audit",
             "subscription init a",
         ] {
-            assert!(matches!(files(line, true), Files::Project { .. }), "{line}");
+            assert!(matches!(files(line, Candidate::Here), Files::Project { .. }), "{line}");
         }
         assert_eq!(
-            files("dev --keep orders", true),
+            files("dev --keep orders", Candidate::Here),
             Files::Project { path: "Cargo.toml".into(), command: "dev".into(), uses_databases: true }
         );
-        assert_eq!(files("status", false), Files::Unread);
+        assert_eq!(
+            files("status", Candidate::Above),
+            Files::Above { path: "Cargo.toml".into(), command: "status".into() }
+        );
+        assert_eq!(files("version", Candidate::Above), Files::None);
         for line in ["run --config src", "topic create t -c src", "topic list --config=src"] {
-            assert_eq!(files(line, true), Files::Named(vec!["src".to_owned()]), "{line}");
+            assert_eq!(files(line, Candidate::Here), Files::Named(vec!["src".to_owned()]), "{line}");
         }
         for line in ["init", "init --config other", "version", "config keys"] {
-            assert_eq!(files(line, true), Files::None, "{line}");
-        }
-    }
-
-    #[test]
-    fn only_the_line_of_the_newer_defaults_makes_a_project() {
-        for text in ["defaults = \"0.4\"  # note", "a = 1\r\n 'defaults'=0.4\r\n[broken", "defaults = '0.5'"] {
-            assert!(chooses_newer_defaults(text), "{text}");
-        }
-        for text in ["", "# defaults = '0.4'", "defaults = \"0.3\" # not 0.4", "defaults = '0.3.0'", "a.defaults = 1"] {
-            assert!(!chooses_newer_defaults(text), "{text}");
+            assert_eq!(files(line, Candidate::Here), Files::None, "{line}");
         }
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
-use crate::config::{Configuration, Parts};
+use crate::config::Parts;
 use crate::{sidecar, signals};
 
 /// Run the broker, the connectors and the subscriptions
@@ -22,8 +22,8 @@ Once the broker is ready, its address is the first line on standard output. Ctrl
 stop the connector, then the broker. Set up the databases with `pillion setup` first. For listeners,
 see `pillion broker --help`.
 
-In a project or with --cluster, a connector that fails is retried while everything else keeps
-running (on.failure=pause). Otherwise, its error ends the process.")]
+A connector that fails is retried while everything else keeps running. With on.failure=stop, its
+error ends the process.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,
@@ -37,18 +37,14 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let Self { broker, replica_set, connector, configuration: mut flags } = self;
-        let read_from = move |flags: &ConfigurationFlags| {
-            let parts = Parts { broker: true, connector: true };
-            let layers = flags.layers(parts, |layers| {
+        let Self { broker, replica_set, connector, configuration: flags } = self;
+        let read = move || {
+            flags.read(Parts { broker: true, connector: true }, |layers| {
                 broker.add_to(layers);
                 replica_set.add_to(layers);
                 connector.add_to(layers);
-            });
-            Configuration::read(layers, parts)
+            })
         };
-        flags.add_project_file_if_needed(|flags| read_from(flags).map(drop));
-        let read = move || -> Result<Configuration> { Ok(read_from(&flags)?) };
         let configuration = read()?;
         let level = configuration.log_level.clone();
         process::run_at(Kind::Service, level.as_deref(), async {

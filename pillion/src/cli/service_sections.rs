@@ -1,6 +1,6 @@
 //! The sections that `pillion init` and `pillion add service` write into a project's file.
 
-use pillion_cdc::internal::ownership::{PROJECT_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_service_schema, service_schema};
 
 /// The variable of a project's only database.
 pub(super) const SHARED_VARIABLE: &str = "DATABASE_URL";
@@ -17,7 +17,7 @@ pub(super) struct Service {
 impl Service {
     /// A service with a database of its own, whose URL is in `variable`.
     pub(super) fn alone(name: &str, variable: &str) -> Self {
-        Self { name: name.to_owned(), url: reference(variable), schema: PROJECT_SCHEMA.to_owned() }
+        Self { name: name.to_owned(), url: reference(variable), schema: MANAGED_SCHEMA.to_owned() }
     }
 
     /// A service with a schema of its own in the database at `url`.

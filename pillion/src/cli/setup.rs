@@ -12,7 +12,6 @@ use pillion_cdc::internal::backup::uses_slot;
 use pillion_console::internal::problems::DatabaseUsers;
 use serde_json::{Value, json};
 
-use self::capacity::Copies;
 use self::database::{Database, OWNER_ROLE, Roles, UNSET_HOST};
 use super::flags::ConfigurationFlags;
 use super::outbox::init::{CHECK_SLOT, Part, select};
@@ -55,17 +54,17 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let (all, copies) = self.databases()?;
-        process::run(Kind::Tool, self.set_up(&all, copies))
+        let (all, may_copy_slots) = self.databases()?;
+        process::run(Kind::Tool, self.set_up(&all, may_copy_slots))
     }
 
-    async fn set_up(&self, all: &[Database], copies: Copies) -> Result<()> {
+    async fn set_up(&self, all: &[Database], may_copy_slots: bool) -> Result<()> {
         let chosen = self.chosen(all)?;
         let databases = Vec::from_iter(&chosen);
         let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
         let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
-            capacity::warn_of_shortages(&databases, all, copies, roles.pillion).await;
+            capacity::warn_of_shortages(&databases, all, may_copy_slots, roles.pillion).await;
             for database in &databases {
                 database.check(roles).await.with_context(|| database.title())?;
             }
@@ -117,10 +116,11 @@ impl Arguments {
         Ok(all.to_vec())
     }
 
-    fn databases(&self) -> Result<(Vec<Database>, Copies)> {
+    /// The configured databases, and whether backups may copy their slots.
+    fn databases(&self) -> Result<(Vec<Database>, bool)> {
         ensure!(
             !self.configuration.config.is_empty(),
-            "this folder has no project. Create one with `pillion init`, or pass --config FILE"
+            "this folder has no pillion.toml. Run the command in the project's folder, or create a project with `pillion init`"
         );
         let mut layers = self.configuration.command_layers(|_| {});
         layers.replace_databases(|it| Some(format!("postgresql://{}@{UNSET_HOST}/{}", it.unset?, it.name)));
@@ -131,11 +131,7 @@ impl Arguments {
         });
         let arbiter = layers.value(CLUSTER_POSTGRES).map(str::parse::<PostgresUrl>);
         let configuration = Configuration::read(layers, Parts { broker: false, connector: true })?;
-        let copies = match &configuration.backup {
-            backup if !has_backups || backup.slot_bytes_max == 0 => Copies::Never,
-            backup if backup.prefers_tables => Copies::IfNeeded,
-            _ => Copies::Always,
-        };
+        let may_copy_slots = has_backups && configuration.backup.slot_bytes_max > 0;
         let mut all = Vec::new();
         for connector in configuration.connectors {
             let database = Database::among(&mut all, &connector.config.postgres, connector.name());
@@ -156,7 +152,7 @@ impl Arguments {
         }
         let known = Vec::from_iter(all.iter().flat_map(|database| database.names.clone()));
         ensure!(self.names.iter().all(|it| known.contains(it)), "unknown name; the file has {}", known.join(", "));
-        Ok((all, copies))
+        Ok((all, may_copy_slots))
     }
 }
 

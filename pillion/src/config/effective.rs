@@ -98,6 +98,7 @@ fn shown(key: &str, setting: Option<&Setting>, connector: Option<&ConnectorConfi
         (keys::PUBLICATION_NAME, Some(connector)) => return Some(masked(&connector.publication)),
         (keys::DEAD_LETTER_TOPIC, Some(connector)) => return Some(connector.dead_letter_topic.clone()),
         (keys::MESSAGE_PREFIX, Some(connector)) => return Some(masked(&connector.message_prefix)),
+        ("on.gap", Some(connector)) if !connector.recovers() => return Some("stop".to_owned()),
         (keys::SNAPSHOT, Some(connector)) if connector.source_options.snapshot == SnapshotMode::Never => {
             return Some("never".to_owned());
         }

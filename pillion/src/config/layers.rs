@@ -20,18 +20,13 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties;
 use super::redaction::{self, Secrets};
-use super::{connectors, defaults, duration, lists, security, subscriptions, values};
-
-/// The first value of the line `defaults` under which a doubtful value is refused.
-const STRICT_DEFAULTS: &str = "0.5";
+use super::{connectors, derived, duration, lists, removed, security, subscriptions, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Origin {
     /// Nobody said anything.
     Default,
-    /// The setting `defaults`.
-    NewerDefaults(&'static str),
     /// This file.
     File(PathBuf),
     /// A key of a Debezium file, which may have another name than pillion's.
@@ -51,7 +46,6 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
-            Self::NewerDefaults(value) => write!(f, "{}={value}", defaults::KEY),
             Self::File(path) => write!(f, "{}", path.display()),
             Self::Debezium { key, .. } if key.is_empty() => f.write_str("Debezium's default"),
             Self::Debezium { path, key } => write!(f, "{}: {}", path.display(), redaction::without_salt(key)),
@@ -108,8 +102,7 @@ pub(crate) struct Layers {
     templates: BTreeMap<String, String>,
     /// The problems with values that cannot be used, by section and key. A later value removes its problem.
     unusable: BTreeMap<(Option<String>, &'static str), String>,
-    /// The values that earlier releases accept, but that probably do not mean what their author meant, by their whole key.
-    /// They are refused from [`STRICT_DEFAULTS`] on, and otherwise get a warning.
+    /// The problems with valid values that probably do not mean what their author meant, by their whole key.
     doubts: BTreeMap<String, String>,
 }
 
@@ -218,16 +211,6 @@ impl Layers {
         self.said.plain.get(key).map(|setting| setting.value.as_str())
     }
 
-    /// Whether the settings choose the defaults of a project.
-    pub(crate) fn has_newer_defaults(&self) -> bool {
-        self.value(defaults::KEY).is_some_and(|value| !defaults::included(value).is_empty())
-    }
-
-    /// Whether the settings choose the defaults of this release, or of a later one.
-    pub(crate) fn has_defaults_of(&self, release: &str) -> bool {
-        self.value(defaults::KEY).is_some_and(|value| defaults::included(value).contains(&release))
-    }
-
     /// Adds one `--set key=value`; the key must be for one of `parts`.
     pub(crate) fn add_set(&mut self, assignment: &str, parts: &[Part]) {
         let Some((key, value)) = assignment.split_once('=') else {
@@ -314,6 +297,8 @@ impl Layers {
     fn add(&mut self, key: &str, value: String, origin: Origin) {
         self.note_doubt(key, &value, &origin);
         let reason = match (named::split(key), keys::find(key)) {
+            _ if removed::has_no_effect(key, &value) => return,
+            _ if let Some(reason) = removed::reason(key) => reason.to_owned(),
             (Some((name, own)), _) => match named::find(name, own) {
                 Ok(own) => return self.add_named(name.to_owned(), own, value, origin),
                 Err(reason) => reason,
@@ -383,7 +368,7 @@ impl Layers {
         let mut said = Said { has_secured_controller: self.kafka.roles.has_secured_controller(), ..self.said.clone() };
         let warning = security::assign_shared_keys(&mut said);
         said.plain.extend(self.selected.clone());
-        defaults::apply(&mut said);
+        derived::apply(&mut said);
         (said, warning)
     }
 
@@ -392,14 +377,8 @@ impl Layers {
         self.report_unset();
         let (said, warning) = self.assigned();
         self.warnings.extend(self.converter_warnings());
-        let doubts = std::mem::take(&mut self.doubts).into_values();
-        if self.has_defaults_of(STRICT_DEFAULTS) {
-            self.problems.extend(doubts)
-        } else {
-            self.warnings.extend(doubts)
-        }
+        self.problems.extend(self.doubts.into_values());
         self.problems.extend(self.unusable.into_values());
-        self.problems.extend(defaults::problem(&said));
         self.warnings.extend(warning);
         (said, self.problems, self.warnings)
     }

@@ -46,7 +46,6 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
         }
         _ if is_choice => Ok(value.trim().to_owned()),
         _ if let Some(number) = super::in_unit_of(key, &value) => number,
-        super::defaults::KEY => Ok(super::defaults::normalized(&value)),
         _ if (is_path || key == keys::BACKUP_URL) && value.contains(" # ") && !Path::new(&value).exists() => {
             Err("the comment would become part of the path; put it on a line of its own")
         }

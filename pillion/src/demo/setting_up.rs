@@ -244,7 +244,6 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
     }
     let mut broker = BrokerConfig::new(PathBuf::from(data), listen);
     broker.free_bytes_min = Some(FREE_BYTES_MIN);
-    broker.set("transaction.visibility", "committed")?;
     Ok((Configuration { broker: Some(broker), connectors, ..Configuration::default() }, statuses))
 }
 

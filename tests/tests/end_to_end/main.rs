@@ -21,6 +21,7 @@ mod consumed;
 mod dead_letters;
 mod debezium_files;
 mod debezium_records;
+mod defaults;
 mod deleted_topics;
 mod demo;
 mod denials;

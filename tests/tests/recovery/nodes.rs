@@ -3,7 +3,7 @@
 //! nodes/VERSION.tar.gz holds the directory of a node that was killed, its settings, its backups, a restored directory, and
 //! the SQL that recreates its database. It has an outbox with scheduled events, a polled outbox, enough captured tables for
 //! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. Since 0.3.0, the
-//! node was restored once, and has a recovery horizon, an accepted gap and a loss. Since 0.4.0, it has the newer defaults,
+//! node was restored once, and has a recovery horizon, an accepted gap and a loss. Since 0.4.0, it has
 //! conditional commits and the group of a stopped service. Since 0.5.0, it has an event that is set aside, a discarded
 //! event, its claim in `pillion.notes`, and its restore in `__pillion-undone`. `write_node.py` writes it.
 
@@ -84,6 +84,9 @@ impl Node {
         for path in ["node.toml", "data/failures.json"].map(|name| files.path().join(name)) {
             fs::write(&path, fs::read_to_string(&path)?.replace(&released, &current))?;
         }
+        // This is the upgrade step for a file of release 0.4.0.
+        let settings = files.path().join("node.toml");
+        fs::write(&settings, fs::read_to_string(&settings)?.replace("defaults = \"0.4\"\n", ""))?;
         Ok(Self { files, postgres })
     }
 

@@ -16,7 +16,6 @@ sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
 from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
 SETTINGS = r"""
-defaults = "0.5"
 ui.stuck.time.ms = 1000
 log.dirs = "data"
 backup.url = "backups"

@@ -35,7 +35,7 @@ pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> 
                 false => findings.push(creation(&client, config, TOPIC).await),
             }
             findings.extend(progress(&client, config).await);
-            if config.kafka.recovers {
+            if config.recovers() {
                 findings.extend(unreadable_topic(&client).await);
             }
             reporter.report(&findings);

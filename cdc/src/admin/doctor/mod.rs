@@ -321,7 +321,7 @@ impl Found {
             }
             self.warn(Check::Publication, Vec::from_iter(captured::default_slot_hint(client).await?));
         }
-        if config.kafka.recovers {
+        if config.recovers() {
             for failure in preflight::unreadable(client, &catalog).await? {
                 if !matches!(failure, CheckFailure::NoTable { .. }) {
                     self.of(Check::Tables, Verdict::Failed, format!("on.gap=recover reads the outbox, but {failure}"));

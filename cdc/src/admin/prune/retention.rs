@@ -53,9 +53,7 @@ pub async fn prune_expired(
     let mark = config.status.progress().mark();
     let (control, mut rule) = prepare(config, &options).await.map_err(text)?;
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
-    if readers.iter().any(|it| it.kafka.retains_from_publication) {
-        holds.add_recently_published(mark, older_than).await.map_err(text)?;
-    }
+    holds.add_recently_published(mark, older_than).await.map_err(text)?;
     if backup_age.is_none() {
         let reason = "there is no backup yet. Run `pillion backup now`, which reports any error";
         holds.add("false", reason.to_owned()).await.map_err(text)?;

@@ -81,7 +81,7 @@ pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Res
     let rewound = |time| Lineage::Rewound(if options.skips_undone { skipping_advice(time) } else { advice(time) });
     Ok(match judge(&diagnosis.assessment, is_replaced) {
         Finding::FailedOver if options.skips_undone => Lineage::Rewound(FAILOVER_ADVICE.to_owned()),
-        Finding::FailedOver if !options.recovers => Lineage::Unclear,
+        Finding::FailedOver if !attempt.config.recovers() => Lineage::Unclear,
         Finding::Intact | Finding::FailedOver => Lineage::Intact(Instant::now()),
         Finding::Unclear => Lineage::Unclear,
         Finding::Rewound => rewound(time_before_loss(attempt, diagnosis).await?),

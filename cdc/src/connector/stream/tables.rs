@@ -11,7 +11,7 @@ use crate::postgres::pgoutput::{Column, Operation, Relation};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::schemas::with_schemas;
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
-use crate::setup::service::is_project_schema;
+use crate::setup::service::is_managed_schema;
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
 const TABLES_MAX: usize = 10_000;
@@ -226,12 +226,12 @@ pub(super) fn shared_prefix(prefix: &str, slot: &str) -> ConnectorError {
     ConnectorError::Config(vec![ConfigError::Value { name: "message.prefix", value: prefix.to_owned(), reason }])
 }
 
-/// Whether a table with an outbox's columns is the connector's schedule, or belongs to another service of the project.
+/// Whether a table with an outbox's columns is the connector's schedule, or belongs to another service in the same database.
 /// The publications of `pillion dev` cover all tables, including those of the services that share the database.
 fn is_meant_to_be_ignored(table: &str, schedule: Option<&TableName>) -> bool {
     let (Some(schedule), Some((schema, name))) = (schedule, table.split_once('.')) else { return false };
     let is_in_sibling_schema =
-        schema != schedule.schema && is_project_schema(schema) && is_project_schema(&schedule.schema);
+        schema != schedule.schema && is_managed_schema(schema) && is_managed_schema(&schedule.schema);
     table == schedule.to_string() || is_in_sibling_schema && matches!(name, "outbox" | "scheduled_events")
 }
 

@@ -303,7 +303,7 @@ impl PostgresSource {
             self.stale_slot_cleaner = Some(Arc::new(AbortOnDropHandle::new(cleaner)));
         }
         in_time(walsender.use_charset(charset)).await?;
-        if self.config.kafka.recovers && !self.config.capture.is_enabled() {
+        if self.config.recovers() && !self.config.capture.is_enabled() {
             in_time(walsender.refuse_lost_changes()).await?;
         } else if !self.may_skip_early_changes(control).await.map_err(of_control)? {
             in_time(walsender.refuse_skipped_changes()).await?;

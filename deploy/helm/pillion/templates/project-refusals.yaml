@@ -43,7 +43,7 @@
 {{- end }}
 
 {{- /* The file takes precedence over a value that equals the chart's default. Any other value must agree with it. */}}
-{{- $defaults := dict "on.failure" "pause" "backup.url" "" "backup.restore" "if-empty" }}
+{{- $defaults := dict "backup.url" "" "backup.restore" "if-empty" }}
 {{- range $values := list .Values.settings (dict "backup.url" $backup.url "backup.restore" $backup.restore) }}
 {{- range $key, $value := $values }}
 {{- $isDefault := or (kindIs "invalid" $value) (eq (toString $value) (get $defaults $key)) }}

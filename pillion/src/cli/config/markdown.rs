@@ -12,23 +12,8 @@ const PAGE: &str = include_str!("page.md");
 
 /// The whole page.
 pub(super) fn document() -> String {
-    let expand = |line: &str| match line {
-        "@defaults" => newer_defaults(),
-        _ if line.starts_with('@') => table(line),
-        _ => format!("{line}\n"),
-    };
+    let expand = |line: &str| if line.starts_with('@') { table(line) } else { format!("{line}\n") };
     PAGE.lines().map(expand).collect()
-}
-
-fn newer_defaults() -> String {
-    let mut table = "| Key | Without the line | With the line | Since | Effect |\n|-|-|-|-|-|\n".to_owned();
-    for newer in config::defaults::NEWER_DEFAULTS {
-        let setting = settings().find(|(_, setting)| setting.name == newer.key);
-        let original = setting.and_then(|(_, setting)| setting.default_value()).unwrap_or_default();
-        let (key, value, since) = (newer.key, newer.documented_value(), newer.since);
-        table += &format!("| `{key}` | `{original}` | {value} | {since} | {} |\n", newer.effect);
-    }
-    table
 }
 
 /// Every setting, with its section.
@@ -57,15 +42,10 @@ fn table(line: &str) -> String {
 
 fn row(key: &Description) -> String {
     let change = super::change(key.change);
-    let original = match key.default_value() {
+    let default = match key.default_value() {
         Some(default) if default.parse() == Ok(i64::MAX) => "no limit".to_owned(),
         Some(default) => format!("`{default}`"),
         None => String::new(),
-    };
-    let default = match super::project_default(key) {
-        Some(value) if original.is_empty() => format!("`{value}` in a project"),
-        Some(value) => format!("`{value}` in a project, otherwise {original}"),
-        None => original,
     };
     let values = without_huge_maximum(&key.expected).unwrap_or_else(|| key.expected.clone());
     let cell = |text: &str| text.replace('|', "\\|");
@@ -99,22 +79,6 @@ mod tests {
         let missing = settings().filter(|(section, setting)| subject(section, setting.name).is_none());
         let missing: Vec<_> = missing.map(|(_, setting)| setting.name).collect();
         assert_eq!(missing, [""; 0], "add these keys to a subject in pillion/src/cli/config/page.md");
-    }
-
-    #[test]
-    fn a_row_begins_with_the_value_that_a_new_project_has() {
-        let page = document();
-        for (key, default) in [
-            ("transaction.visibility", "| `committed` in a project, otherwise `all` |"),
-            ("on.error", "| `dead-letter` in a project, otherwise `stop` |"),
-            ("deduplicate.retention.ms", "| `1814400000` in a project, otherwise `604800000` |"),
-            ("table.include.list", "| `pillion.outbox` in a project, otherwise `public.outbox` |"),
-            ("topics.pattern", r"| `outbox\.event\..*` in a project |"),
-            ("num.partitions", "| `1` |"),
-        ] {
-            let start = format!("| `{key}` |");
-            assert!(page.lines().any(|row| row.starts_with(&start) && row.contains(default)), "{key}");
-        }
     }
 
     #[test]

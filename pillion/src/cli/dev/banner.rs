@@ -30,9 +30,6 @@ impl Banner {
         databases.extend(isolation.ignored.iter().map(|name| format!("Ignored     {name} (see --keep)\n")));
         let exports = super::variables::of_databases(server, &isolation.variables);
         let advice = match address {
-            None if exports.is_empty() && std::path::Path::new(crate::cli::project::FILE).is_file() => {
-                "To use this folder's pillion.toml, add --config pillion.toml.".into()
-            }
             _ if exports.is_empty() => "With a migration tool or several services, begin with `pillion init`.".into(),
             Some(address) => {
                 let file = address.variables_file();

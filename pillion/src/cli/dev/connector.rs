@@ -35,7 +35,7 @@ impl DevConnector {
     /// Lets its next start continue in a database that was dropped and created again, with the rows that are there.
     pub(super) async fn adopt_if_recreated(&mut self, database: &Database) -> Result<()> {
         let config = &mut self.config;
-        if !database.is_recreated() && !database.is_project {
+        if !database.is_recreated() && !database.has_managed_schema {
             return Ok(());
         }
         if config.source_options.mode == SourceMode::Polling {

@@ -1,7 +1,7 @@
 //! The statements that `pillion dev` runs in one of its databases.
 
 use anyhow::Result;
-use pillion_cdc::internal::ownership::is_project_schema;
+use pillion_cdc::internal::ownership::is_managed_schema;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, TableName};
 use tokio_postgres::error::SqlState;
@@ -15,7 +15,7 @@ const ATTACH: &str = "SELECT information_schema.pillion_dev_attach(relid) FROM p
 pub(super) struct Database {
     url: String,
     /// Whether pillion's tables have their own schema. The database then has no triggers and no wrappers.
-    pub(super) is_project: bool,
+    pub(super) has_managed_schema: bool,
     client: Client,
     closed: CancellationToken,
     /// The OID of the database that has the triggers.
@@ -42,7 +42,7 @@ pub(super) enum TableState {
 
 impl Database {
     /// Creates the database if it is missing, and installs the triggers. `server` is a URL without a database.
-    pub(super) async fn open(server: &str, name: &str, is_project: bool) -> Result<Self> {
+    pub(super) async fn open(server: &str, name: &str, has_managed_schema: bool) -> Result<Self> {
         let url = format!("{server}{name}");
         let (client, closed) = match connect(&url).await {
             Err(error) if error.code() == Some(&SqlState::INVALID_CATALOG_NAME) => {
@@ -54,10 +54,10 @@ impl Database {
         };
         // The triggers of an earlier configuration stay in use.
         let triggers = "SELECT FROM pg_event_trigger WHERE evtname = 'pillion_dev_created'";
-        let is_project = is_project && client.query(triggers, &[]).await?.is_empty();
+        let has_managed_schema = has_managed_schema && client.query(triggers, &[]).await?.is_empty();
         let copies = ["[]", "[]"].map(str::to_owned);
         let mut database =
-            Self { url, is_project, client, closed, oid: 0, was_replaced: false, watched: Vec::new(), copies };
+            Self { url, has_managed_schema, client, closed, oid: 0, was_replaced: false, watched: Vec::new(), copies };
         database.install_triggers().await?;
         database.oid = database.current_oid().await?;
         Ok(database)
@@ -80,7 +80,7 @@ impl Database {
             self.install_triggers().await?;
             self.attach().await?;
         }
-        let tables: &[&str] = if self.is_project { &[] } else { &["claimed", "offsets"] };
+        let tables: &[&str] = if self.has_managed_schema { &[] } else { &["claimed", "offsets"] };
         for (table, copy) in tables.iter().zip(&mut self.copies) {
             let table = format!("information_schema.pillion_dev_{table}");
             if is_replaced {
@@ -106,7 +106,7 @@ impl Database {
     }
 
     async fn install_triggers(&self) -> Result<()> {
-        if self.is_project {
+        if self.has_managed_schema {
             return Ok(());
         }
         Ok(self.client.batch_execute(concat!(include_str!("triggers.sql"), include_str!("migrations.sql"))).await?)
@@ -119,7 +119,7 @@ impl Database {
     }
 
     async fn attach(&self) -> Result<()> {
-        if self.is_project {
+        if self.has_managed_schema {
             return Ok(());
         }
         for (table, publication) in &self.watched {
@@ -147,14 +147,14 @@ impl Database {
             return Ok(());
         }
         // It must be committed before the slot exists. Without triggers, it must cover an outbox that is created later.
-        let scope = if self.is_project { "FOR ALL TABLES" } else { "" };
+        let scope = if self.has_managed_schema { "FOR ALL TABLES" } else { "" };
         if self.client.query("SELECT FROM pg_publication WHERE pubname = $1", &[publication]).await?.is_empty() {
             let options = "publish = insert, publish_via_partition_root";
             self.client
                 .batch_execute(&format!("CREATE PUBLICATION {} {scope} WITH ({options})", quoted(publication)))
                 .await?;
         }
-        let (find, parameter) = if self.is_project {
+        let (find, parameter) = if self.has_managed_schema {
             let find = "relid FROM pg_stat_user_tables WHERE schemaname || '.' || relname";
             (find, tables.iter().map(ToString::to_string).collect())
         } else {
@@ -204,7 +204,7 @@ impl Database {
 
     /// Returns or removes the tables that were set aside for Prisma.
     pub(super) async fn settle(&self) -> Result<()> {
-        if self.is_project {
+        if self.has_managed_schema {
             return Ok(());
         }
         Ok(self.client.batch_execute("SELECT information_schema.pillion_dev_settle()").await?)
@@ -218,8 +218,8 @@ impl Database {
     }
 
     pub(super) async fn state_of(&self, table: &TableName) -> Result<TableState> {
-        let is_awaited = if self.is_project {
-            if is_project_schema(&table.schema) { "NULL::boolean" } else { "true" }
+        let is_awaited = if self.has_managed_schema {
+            if is_managed_schema(&table.schema) { "NULL::boolean" } else { "true" }
         } else {
             "CASE WHEN to_regnamespace(quote_ident($1)) IS NULL OR ($1 = 'public' AND to_regnamespace('pillion_aside') IS NOT NULL) THEN true
                 ELSE (SELECT is_created FROM information_schema.pillion_dev_claimed WHERE name = $1 || '.' || $2) END"

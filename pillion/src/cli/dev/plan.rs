@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use pillion_cdc::internal::ownership::is_project_schema;
+use pillion_cdc::internal::ownership::is_managed_schema;
 use pillion_cdc::internal::{former_connector, schedule_table, tolerate_migrations};
 use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName};
 
@@ -103,11 +103,11 @@ impl Plan {
         let outboxes = Vec::from_iter(outboxes.map(ConnectorConfig::source));
         let outboxes = outboxes.iter().flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
         let has_variable = self.isolation.variables.values().any(|database| database == name);
-        let is_project = helpers.iter().all(|table| is_project_schema(&table.schema))
+        let has_managed_schema = helpers.iter().all(|table| is_managed_schema(&table.schema))
             && (has_variable
-                || !helpers.is_empty() && outboxes.clone().all(|(table, _)| is_project_schema(&table.schema)))
+                || !helpers.is_empty() && outboxes.clone().all(|(table, _)| is_managed_schema(&table.schema)))
             && (self.schedule.is_some() || connectors.iter().all(|it| it.section.is_some()));
-        let mut database = Database::open(&self.server, name, is_project).await?;
+        let mut database = Database::open(&self.server, name, has_managed_schema).await?;
         if let Some(Connector { section: None, config, .. }) = connectors.first_mut()
             && !config.capture.is_enabled()
         {
@@ -133,7 +133,7 @@ impl Plan {
                 );
             }
             connector.config = dev.config.clone();
-            if database.is_project && !dev.config.capture.is_enabled() {
+            if database.has_managed_schema && !dev.config.capture.is_enabled() {
                 for table in dev.config.tables.iter().filter(|table| is_plain(table)) {
                     dev.is_waiting |= database.state_of(table).await? == TableState::Awaited;
                 }

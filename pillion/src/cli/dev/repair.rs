@@ -160,7 +160,7 @@ async fn recreate_tables(database: &mut Database, connector: &ConnectorConfig) -
     let Some(schedule) = schedule_status(&connector.status).filter(|_| is_complete) else { return Ok(is_complete) };
     if matches!(database.state_of(&schedule.table).await?, TableState::Missing | TableState::Dropped) {
         apply_schedule(connector, None).await?;
-    } else if !database.is_project
+    } else if !database.has_managed_schema
         && let Some(outbox) = database.outbox_of(&schedule.table, &connector.tables).await?
         && let Ok(create) = schedule_statements(connector, None)
     {

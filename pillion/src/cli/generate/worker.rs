@@ -52,10 +52,9 @@ impl Language {
     fn files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Python => &[("events.py", include_str!("../../../../workers/python/events.py"))],
-            Self::Django => &[(
-                "management/commands/handle_events.py",
-                include_str!("../../../../workers/django/handle_events.py"),
-            )],
+            Self::Django => {
+                &[("management/commands/handle_events.py", include_str!("../../../../workers/django/handle_events.py"))]
+            }
             Self::Node => &[
                 ("worker.mjs", include_str!("../../../../workers/node/worker.mjs")),
                 ("worker.d.mts", include_str!("../../../../workers/node/worker.d.mts")),

@@ -193,9 +193,11 @@ impl Init {
                 layers.add_default(POSTGRES_URL, crate::config::NO_DATABASE);
             }
             // The top-level defaults would name another table, and a slot that nothing reads.
-            let is_project = layers.has_newer_defaults();
-            let needs_section =
-                if self.trace_context { self.source.tables.is_empty() } else { is_project || layers.names_files() };
+            let needs_section = if self.trace_context {
+                self.source.tables.is_empty()
+            } else {
+                self.configuration.has_own_file() || layers.names_files()
+            };
             if needs_section && self.source.connector.is_none() && self.inbox.is_none() {
                 layers.select_only();
             }

@@ -136,7 +136,6 @@ async fn backed_up_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Option<i6
     if let Some(time_ms) = condition::backed_up_ms(&flags.process(), &one.config).await {
         return Ok(Some(time_ms));
     }
-    let refuses = layers.has_defaults_of("0.5");
     let listed = async {
         let Some(store) = Store::open(&config::backup_access(layers)?.0)? else { return Ok(None) };
         let all = histories(&store).await?;
@@ -147,16 +146,9 @@ async fn backed_up_ms(flags: &ConnectorsFlags, one: &Chosen) -> Result<Option<i6
         let published_ms = newest.header(&store).await?.published_ms.remove(&one.config.slot);
         anyhow::Ok(Some(published_ms.unwrap_or(newest.time_ms)))
     };
-    let unchecked = "without a check that the newest backup has their events";
-    match listed.await {
-        // The scripts of earlier releases may run where the backups cannot be read.
-        Err(error) if !refuses => {
-            writeln!(std::io::stderr(), "note: rows are deleted {unchecked}: {}", escaped(&format!("{error:#}")))?;
-            Ok(None)
-        }
-        listed => listed
-            .with_context(|| format!("no rows are deleted {unchecked}. Make the backups readable, or pass --force")),
-    }
+    listed.await.context(
+        "no rows are deleted without a check that the newest backup has their events. Make the backups readable, or pass --force",
+    )
 }
 
 fn document(of: &Chosen, pruned: &Pruned, is_dry: bool) -> Value {

@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use pillion_cdc::internal::backup::is_copy_of;
 use pillion_cdc::internal::inventory::{Inventory, Table, inspect_selected};
-use pillion_cdc::internal::ownership::{PROJECT_SCHEMA, service_schema};
+use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, service_schema};
 use pillion_cdc::internal::removal::Removal;
 use pillion_cdc::{ConnectorConfig, PostgresUrl, TableName};
 
@@ -78,7 +78,7 @@ fn require_no_other_slot(default: &str, inventory: &Inventory, configured: &[&Co
 /// Whether a table belongs to the subscription. One that was never used does not record its subscription.
 fn is_selected(table: &Table, arguments: &Arguments, is_in_named_database: bool) -> bool {
     let in_schema = |schema: String| TableName { schema, name: "received_events".to_owned() };
-    let default = in_schema(PROJECT_SCHEMA.to_owned());
+    let default = in_schema(MANAGED_SCHEMA.to_owned());
     match &table.subscription {
         _ if table.outbox.is_some() => false,
         Some(name) => *name == arguments.name && arguments.table.as_ref().is_none_or(|it| *it == table.qualified()),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use pillion_cdc::internal::backup::uses_slot;
-use pillion_cdc::internal::ownership::{Objects, is_project_schema, is_service_schema, publication_statements};
+use pillion_cdc::internal::ownership::{Objects, is_managed_schema, is_service_schema, publication_statements};
 use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
 use pillion_cdc::internal::{
     former_connector, grants, has_notes, is_from_debezium, joining_tables_with_rows, notes_statements,
@@ -117,7 +117,7 @@ impl Database {
         // A project's first service keeps the schema `pillion` when others join its database.
         let is_shared = sections.iter().any(|section| section.schema.is_some_and(is_service_schema));
         for section in &mut sections {
-            section.schema = section.schema.filter(|schema| is_shared && is_project_schema(schema));
+            section.schema = section.schema.filter(|schema| is_shared && is_managed_schema(schema));
         }
         sections
     }
@@ -131,8 +131,8 @@ impl Database {
         self.require_url()?;
         ensure!(grants::has_role(&self.url, roles.worker).await?, "--worker-role names no existing role; create it");
         let timers = self.connectors.iter().filter_map(schedule_table);
-        let is_project =
-            timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| is_project_schema(&it.schema));
+        let has_managed_schema =
+            timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| is_managed_schema(&it.schema));
         for config in &self.connectors {
             let found = outbox::inspect(config, &roles.setup(config)).await?;
             let mut refusals = found.refusals;
@@ -143,7 +143,7 @@ impl Database {
             for table in config
                 .tables
                 .iter()
-                .filter(|table| is_from_debezium(config) || is_project && !is_project_schema(&table.schema))
+                .filter(|table| is_from_debezium(config) || has_managed_schema && !is_managed_schema(&table.schema))
             {
                 if found.objects.contains(&(format!("table {table}"), false)) {
                     refusals.push(format!("{table} does not exist. Run the service's migration that creates it first"));

@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::checks::Verdict;
-use pillion_cdc::internal::ownership::is_project_schema;
+use pillion_cdc::internal::ownership::is_managed_schema;
 use pillion_cdc::internal::subscription::{
     EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, event_types,
     offsets, oldest_worker_version, queue,
@@ -131,7 +131,7 @@ impl Inspection {
             true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
             false => ("table", Verdict::Passed, pending),
         }];
-        findings.extend(of_handlers(queue, name, is_project_schema(&table.schema)));
+        findings.extend(of_handlers(queue, name, is_managed_schema(&table.schema)));
         findings.extend(of_undone_events(queue));
         findings.extend(self.worker_version.map(of_workers));
         findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
@@ -201,7 +201,7 @@ fn of_undone_events(queue: &Queue) -> impl Iterator<Item = (&'static str, Verdic
     })
 }
 
-fn of_handlers(queue: &Queue, name: &str, is_in_project: bool) -> Vec<(&'static str, Verdict, String)> {
+fn of_handlers(queue: &Queue, name: &str, is_managed: bool) -> Vec<(&'static str, Verdict, String)> {
     let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
     let mut findings = vec![match queue.blocker() {
         Some(event) if queue.failing > 0 => {
@@ -219,7 +219,7 @@ fn of_handlers(queue: &Queue, name: &str, is_in_project: bool) -> Vec<(&'static 
         findings.push(("handlers", Verdict::Warning, holder.to_string()));
     }
     if queue.is_outdated {
-        let command = match is_in_project {
+        let command = match is_managed {
             true => format!("`pillion setup {name} --apply`"),
             false => format!("`pillion subscription init {name} --apply`"),
         };

@@ -2,19 +2,16 @@
 
 use pillion_cdc::internal::is_mask;
 
-use super::{
-    BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, KEYS, LISTENERS, LOG_DIRS, POSTGRES_URL, TABLE_INCLUDE_LIST, find, nearest,
-};
+use super::{BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, KEYS, LISTENERS, LOG_DIRS, POSTGRES_URL, find, nearest};
 use crate::config::named;
 
 /// Flags whose names people will look for in the environment, and the keys they stand for.
-const ALIASES: [(&str, &str); 6] = [
+const ALIASES: [(&str, &str); 5] = [
     ("PILLION_DATA_DIR", LOG_DIRS),
     ("PILLION_LISTEN", LISTENERS),
     ("PILLION_POSTGRES", POSTGRES_URL),
     ("PILLION_CLUSTER", CLUSTER_POSTGRES),
     ("PILLION_BOOTSTRAP", BOOTSTRAP_SERVERS),
-    ("PILLION_TABLE", TABLE_INCLUDE_LIST),
 ];
 
 /// Variables that something else than the configuration reads.

@@ -7,7 +7,6 @@ use super::{
     ADVERTISED_LISTENERS, AUTO_INIT, CLUSTER_POSTGRES, DATABASE_NAME, DEFAULT_DATA_DIR, DEFAULT_LISTENER,
     KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, LOG_LEVEL, POSTGRES_URL, SIDECAR_ORDINAL,
 };
-use crate::config::defaults;
 
 type Row = Setting<()>;
 
@@ -56,8 +55,6 @@ pub(super) static DATABASE_TLS: Table<()> = Table::new(|| vec![
 
 #[rustfmt::skip]
 pub(super) static PROCESS: Table<()> = Table::new(|| vec![
-    Row::checked(defaults::KEY, text("0.3, 0.4 or 0.5"), defaults::ORIGINAL,
-        "the release whose defaults apply; `pillion init` chooses the newest"),
     Row::checked(LOG_LEVEL, text("error, warn, info, debug or trace, optionally followed by comma-separated MODULE=LEVEL"),
         "info",
         "the log filter, such as info,pillion_cdc=debug; PILLION_LOG and RUST_LOG take precedence").applied(Change::OnReload),

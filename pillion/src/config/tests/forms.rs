@@ -1,4 +1,4 @@
-//! Lists, durations and versions as people type them. Each form has its intended meaning, or is refused with its cause.
+//! Lists and durations as people type them. Each form has its intended meaning, or is refused with its cause.
 
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::subscription::subscription_settings;
@@ -138,11 +138,6 @@ fn other_separators_and_spellings_mean_what_they_seem_to() {
         ("super.users", r#""User:CN=a,O=b\nUser:c""#, "User:CN=a,O=b;User:c"),
         ("sasl.oauthbearer.token.command", r#"['sign', "it's a\\b"]"#, r"'sign' 'it\'s a\\b'"),
         ("slot.name", "['a']", "a"),
-        ("defaults", "'0.4.0'", "0.4"),
-        ("defaults", "'pillion 0.5.1'", "0.5"),
-        ("defaults", "'v0.4'", "0.4"),
-        ("defaults", "0.50", "0.5"),
-        ("defaults", "'0.2.0'", "0.3"),
     ] {
         assert_eq!(meaning(key, typed).as_deref(), Ok(expected), "{key} = {typed}");
     }
@@ -173,10 +168,7 @@ fn a_list_of_topic_patterns_selects_the_topics_of_each() {
 #[test]
 fn a_refusal_names_its_cause() {
     for (line, cause) in [
-        ("defaults = '0.6.0'", "needs a later pillion"),
-        ("defaults = 'latest'", "write a release's number"),
-        ("defaults = 0.4.0", "must be in quotes"),
-        ("default = '0.4'", "did you mean defaults?"),
+        ("log.level = 0.4.0", "line 3, column 16"),
         ("deduplicate.retention.ms = '60d'", "move it into a section [subscription.NAME]"),
         ("connector.c.topics.pattern = 'a'", "move it into a section [subscription.NAME]"),
         (r#"subscription.s.topics.pattern = "a\.b""#, "put the value in single quotes"),
@@ -189,7 +181,7 @@ fn a_refusal_names_its_cause() {
 }
 
 #[test]
-fn a_doubtful_value_is_refused_in_a_new_project_and_otherwise_gets_a_warning() {
+fn a_doubtful_value_is_refused() {
     let pattern = |typed: &str| format!("{SUBSCRIPTION}\nsubscription.s.topics.pattern = {typed}");
     let authorizer = "authorizer.class.name = 'org.apache.kafka.metadata.authorizer.StandardAuthorizer'";
     for (lines, cause) in [
@@ -203,12 +195,9 @@ fn a_doubtful_value_is_refused_in_a_new_project_and_otherwise_gets_a_warning() {
         (pattern("'/outbox.*/'"), "without them"),
         (pattern(r"'outbox\\.event\\..*'"), "write one"),
     ] {
-        let problem = read(&format!("defaults = '0.5'\n{lines}")).unwrap_err();
+        let problem = read(&lines).unwrap_err();
         assert!(problem.contains(cause), "{lines}: {problem}");
-        let warnings = read(&format!("defaults = '0.4'\n{lines}")).unwrap().warnings.join(" | ");
-        assert!(warnings.contains(cause), "{lines}: {warnings}");
     }
-    let plain =
-        format!("defaults = '0.5'\nlog.retention.ms = '6min'\n{authorizer}\nsuper.users = 'User:CN=a,O=b;User:c'");
+    let plain = format!("log.retention.ms = '6min'\n{authorizer}\nsuper.users = 'User:CN=a,O=b;User:c'");
     assert!(read(&plain).is_ok());
 }

@@ -78,8 +78,7 @@ async fn a_captured_row_stays_in_its_partition_of_a_declared_topic() -> Result<(
     let server = Server::start().await?;
     let database = server.connect().await?;
     database.batch_execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 10)").await?;
-    let settings =
-        ["defaults=0.4", "declared.topics=pillion.public.t:1", "topic.creation.default.cleanup.policy=compact"];
+    let settings = ["declared.topics=pillion.public.t:1", "topic.creation.default.cleanup.policy=compact"];
     let command = Pillion::server("run --capture tables --table public.t --auto-init --postgres").arg(server.url());
     let mut running = command.set(settings).start().await?;
     running.cli("consume pillion.public.t --count 10").succeed().await?;

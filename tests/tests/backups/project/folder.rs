@@ -6,7 +6,7 @@ use pillion_test_kit::Pillion;
 use super::Project;
 
 #[tokio::test]
-async fn only_a_file_with_the_newer_defaults_is_read_without_being_named() -> Result<()> {
+async fn the_file_in_the_current_folder_is_read_without_being_named() -> Result<()> {
     let project = Project::in_one_file("").await?;
     let running = project.in_folder("relay", "run").start().await?;
     running.log_with("using the project's configuration").await?;
@@ -17,12 +17,6 @@ async fn only_a_file_with_the_newer_defaults_is_read_without_being_named() -> Re
         assert!(code == 0 && errors.starts_with("Using pillion.toml\n"), "{line}: {errors}");
     }
     assert!(project.in_folder("relay", "outbox init").fail().await?.contains("--connector: orders, payments"));
-
-    project.edit("pillion.toml", "\ndefaults =", "\n# defaults =")?;
-    for line in ["setup --apply", "subscription failing orders"] {
-        let error = project.in_folder("relay", line).fail().await?;
-        assert!(error.contains("add --config pillion.toml") && !error.contains("Using"), "{error}");
-    }
     Ok(())
 }
 
@@ -41,23 +35,32 @@ async fn commands_use_the_databases_of_pillion_dev_only_while_it_runs() -> Resul
 }
 
 #[tokio::test]
-async fn run_and_its_check_read_a_file_whose_defaults_line_is_missing_or_misspelled() -> Result<()> {
-    let project = Project::in_one_file("").await?;
-    let command = |line: &str| project.in_folder("relay", line);
-    project.edit("pillion.toml", "\ndefaults =", "\ndefault =")?;
-    for line in ["config check", "run"] {
-        let (code, output, errors) = command(line).output().await?;
-        assert!(code == 1 && (output + &errors).contains("did you mean defaults?"), "{line}: {errors}");
+async fn a_command_in_a_subfolder_names_the_projects_file() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    Pillion::new("init shop").current_dir(&folder).succeed().await?;
+    let subfolder = folder.path().join("src/handlers");
+    std::fs::create_dir_all(&subfolder)?;
+    let file = folder.path().canonicalize()?.join("pillion.toml");
+    for line in ["subscription failing shop", "setup --apply", "run"] {
+        let (code, _, errors) = Pillion::new(line).current_dir(&subfolder).output().await?;
+        assert!(code != 0 && errors.contains(&format!("file is {}", file.display())), "{line}: {errors}");
     }
+    Ok(())
+}
 
-    project.edit("pillion.toml", "\ndefault =", "\n# defaults =")?;
-    assert!(command("config check").succeed().await?.contains("other commands need --config pillion.toml"));
-    let running = command("run").start().await?;
-    project.send(1..=1).await?;
-    project.until_received(&running, 1).await?;
-    assert!(command("doctor --config pillion.toml").output().await?.1.contains("failOnDataLoss=false"));
+#[tokio::test]
+async fn the_defaults_line_of_0_5_0_changes_nothing_and_an_older_one_is_refused() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let command =
+        |line: &str| Pillion::new(line).current_dir(&folder).envs([("SHOP_DATABASE_URL", "postgresql://a@b/c")]);
+    command("init shop").succeed().await?;
+    let file = folder.path().join("pillion.toml");
+    let (generated, settings) = (std::fs::read_to_string(&file)?, command("config --json").json().await?);
+    assert!(!generated.contains("defaults ="), "{generated}");
 
-    let output = command("config check --postgres postgresql://other@localhost/other").succeed().await?;
-    assert!(output.contains("pillion.toml was not read") && !output.contains("valid"), "{output}");
+    std::fs::write(&file, format!("defaults = \"0.5\"\n{generated}"))?;
+    assert_eq!(command("config --json").json().await?, settings);
+    std::fs::write(&file, format!("defaults = \"0.4\"\n{generated}"))?;
+    assert!(command("run").fail().await?.contains("upgrade steps"));
     Ok(())
 }

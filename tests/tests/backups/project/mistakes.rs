@@ -93,18 +93,14 @@ async fn the_dead_letter_of_a_large_event_names_the_limit_of_subscriptions_too()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_new_projects_console_refuses_unlisted_host_names_beyond_loopback() -> Result<()> {
+async fn the_console_refuses_unlisted_host_names_beyond_loopback() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "").await?;
     let port = project._ports[1].address().port();
-    for (defaults, status) in [("0.5", 403), ("0.4", 200)] {
-        // Pillion treats the mapped form of the loopback address as a public one.
-        let settings = [format!("defaults={defaults}"), format!("ui.listen=[::ffff:127.0.0.1]:{port}")];
-        let running = project.command("run").set(settings).start().await?;
-        for (host, status) in [("host: foreign.test", status), ("host: localhost", 200), ("host: 10.0.0.7", 200)] {
-            let response = http::send(&format!("127.0.0.1:{port}"), "GET", "/api/overview", &[host], "").await?;
-            assert_eq!(response.status, status, "{host} with {defaults}");
-        }
-        project.stop(running).await?;
+    // Pillion treats the mapped form of the loopback address as a public one.
+    let _running = project.command("run").set([format!("ui.listen=[::ffff:127.0.0.1]:{port}")]).start().await?;
+    for (host, status) in [("host: foreign.test", 403), ("host: localhost", 200), ("host: 10.0.0.7", 200)] {
+        let response = http::send(&format!("127.0.0.1:{port}"), "GET", "/api/overview", &[host], "").await?;
+        assert_eq!(response.status, status, "{host}");
     }
     Ok(())
 }

@@ -99,7 +99,7 @@ impl Project {
     async fn in_one_file(settings: &str) -> Result<Self> {
         let project = Self::new(TEN_SLOTS, settings).await?;
         let machine = fs::read_to_string(project.path("machine.toml"))?;
-        project.edit("pillion.toml", "\ndefaults =", &format!("\n{machine}\ndefaults ="))?;
+        project.edit("pillion.toml", "\non.error =", &format!("\n{machine}\non.error ="))?;
         Ok(project)
     }
 

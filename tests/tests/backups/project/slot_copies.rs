@@ -92,14 +92,14 @@ async fn a_restore_reports_an_event_without_a_row_that_followed_the_loss() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_line_can_be_removed_and_added() -> Result<()> {
-    let project = Project::new(TEN_SLOTS, "").await?;
+async fn the_copies_follow_on_gap() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "on.gap = 'recover'").await?;
     let mut running = project.run_with_history().await?;
-    for (from, to, count, number) in [("defaults =", "# defaults =", 2, 4), ("# defaults =", "defaults =", 0, 6)] {
+    for (from, to, count, number) in [("'recover'", "'stop'", 2, 4), ("'stop'", "'recover'", 0, 6)] {
         project.send(number..=number).await?;
         project.until_confirmed().await?;
         project.lose_volume(running).await?;
-        project.edit("pillion.toml", from, to)?;
+        project.edit("machine.toml", from, to)?;
         project.send(number + 1..=number + 1).await?;
         running = project.run().await?;
         project.assert_delivered(&running, number + 1).await?;
@@ -115,8 +115,9 @@ async fn the_line_can_be_removed_and_added() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalidated_copies_make_room_for_the_recovery() -> Result<()> {
-    let project = Project::new("max_replication_slots=4", "defaults = '0.3'").await?;
+    let project = Project::new("max_replication_slots=4", "on.gap = 'stop'").await?;
     project.stop(project.run_with_history().await?).await?;
+    project.edit("machine.toml", "'stop'", "'recover'")?;
     let orders = project.orders().await?;
     assert_eq!(copies(&orders).await?.len(), 2);
     project.send(4..=6).await?;
@@ -133,7 +134,7 @@ async fn invalidated_copies_make_room_for_the_recovery() -> Result<()> {
 async fn the_setup_names_each_limit_that_is_too_low() -> Result<()> {
     let project = Project::new(THREE_SLOTS, "").await?;
     assert!(!project.setup().output().await?.2.contains("warning"));
-    let (code, _, warnings) = project.setup().set(["backup.slot.copies=always"]).output().await?;
+    let (code, _, warnings) = project.setup().set(["on.gap=stop"]).output().await?;
     assert!(code == 0 && warnings.contains("Raise max_replication_slots by at least 3"), "{warnings}");
     project
         .execute("SELECT pg_create_physical_replication_slot('platform'); ALTER ROLE relay CONNECTION LIMIT 5")

@@ -96,10 +96,20 @@ async fn a_restore_of_only_the_receiver_needs_no_person() -> Result<()> {
     until_healthy(&running).await
 }
 
+/// Waits for a whole round of maintenance. Each round writes this time, and then deletes ids if it may.
+async fn until_maintained(database: &tokio_postgres::Client) -> Result<()> {
+    for _ in 0..2 {
+        database.batch_execute("UPDATE pillion.received_events_owner SET seen_at = NULL").await?;
+        until(database, "SELECT seen_at IS NOT NULL FROM pillion.received_events_owner").await?;
+    }
+    Ok(())
+}
+
 /// Loses the volume of a project without backups after events 1 to 3, changes the remembered ids, and rebuilds the topic.
 /// Returns the reset that the subscription asks for.
 async fn rebuild(change: &str) -> Result<(Project, Running, String)> {
-    let project = Project::new(TEN_SLOTS, "backup.url = ''\ndefaults = '0.3'").await?;
+    let project =
+        Project::new(TEN_SLOTS, "backup.url = ''\nsubscription.payments.deduplicate.retention.ms = '7d'").await?;
     let running = project.run().await?;
     for number in 1..=3 {
         project.send(number..=number).await?;
@@ -112,13 +122,30 @@ async fn rebuild(change: &str) -> Result<(Project, Running, String)> {
     project.send(4..=5).await?;
     let running = project.run().await?;
     let message = running.log_with("subscription reset payments").await?;
-    // Each round of maintenance writes this time, and then deletes ids if it may.
-    for _ in 0..2 {
-        payments.batch_execute("UPDATE pillion.received_events_owner SET seen_at = NULL").await?;
-        until(&payments, "SELECT seen_at IS NOT NULL FROM pillion.received_events_owner").await?;
-    }
+    until_maintained(&payments).await?;
     project.command("recover --yes").succeed().await?;
     Ok((project, running, printed_command(&message, "subscription reset payments")?))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_pruning_a_rebuilt_topic_repeats_no_event_of_any_age() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "backup.url = ''\noutbox.retention.ms = -1").await?;
+    let running = project.run().await?;
+    project.send(1..=3).await?;
+    project.assert_delivered(&running, 3).await?;
+    let payments = project.postgres.connect_to("payments").await?;
+    payments.batch_execute("UPDATE pillion.received_events_ids SET stored_at = '2020-01-01'").await?;
+    until_maintained(&payments).await?;
+    until(&payments, "SELECT count(*) > 0 FROM pillion.received_events_ids").await?;
+
+    project.until_confirmed().await?;
+    project.lose_volume(running).await?;
+    project.send(4..=5).await?;
+    let running = project.run().await?;
+    let message = running.log_with("subscription reset payments").await?;
+    project.command("recover --yes").succeed().await?;
+    project.command(&printed_command(&message, "subscription reset payments")?).succeed().await?;
+    project.assert_delivered(&running, 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -114,8 +114,8 @@ async fn the_lost_commits_of_each_failover_are_skipped_without_a_person() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_with_the_defaults_of_0_4_still_delivers_lost_commits() -> Result<()> {
-    let mut project = Project::new(TEN_SLOTS, "defaults = '0.4'").await?;
+async fn lost_commits_are_delivered_if_the_setting_asks_for_it() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "undone.events = 'deliver'").await?;
     let running = project.run_with_history().await?;
     let running = project.lose_in_failover(running, &events(100, 100), 100).await?;
     project.send(4..=4).await?;

@@ -1,0 +1,84 @@
+//! The settings that no longer exist, and the step that each needs.
+
+use super::keys;
+
+const DEFAULTS: &str = "defaults";
+
+const REMOVED: [(&str, &str); 5] = [
+    (
+        DEFAULTS,
+        "pillion has one set of defaults, which differs from those of 0.3 and 0.4. Take the upgrade steps for earlier releases \
+         in CHANGELOG.md, and then remove this setting",
+    ),
+    (
+        "backup.slot.copies",
+        "this setting no longer exists, so remove it. Backups copy a slot whenever a recovery could not restore its events \
+         from the outbox",
+    ),
+    (
+        "group.added.partitions.reset",
+        "this setting no longer exists, so remove it. A group always starts at the first record of an added partition",
+    ),
+    (
+        "outbox.retention.basis",
+        "this setting no longer exists, so remove it. outbox.retention.ms always counts from a row's publication",
+    ),
+    (
+        "ui.unlisted.hosts",
+        "this setting no longer exists, so remove it. Add the names under which the console is reached to ui.allowed.hosts",
+    ),
+];
+
+/// Whether this is the line that `pillion init` of release 0.5.0 wrote. It asks for the defaults that always apply.
+pub(super) fn has_no_effect(key: &str, value: &str) -> bool {
+    key == DEFAULTS && value.trim() == "0.5"
+}
+
+/// The error for a removed key, which may be in a connector's section.
+pub(super) fn reason(key: &str) -> Option<&'static str> {
+    let key = super::named::split(key).map_or(key, |(_, own)| own);
+    REMOVED.iter().find(|(removed, _)| *removed == key).map(|(_, reason)| *reason)
+}
+
+/// The removed key that an environment variable stands for, also as a connector's own setting.
+pub(super) fn key_of_variable(name: &str) -> Option<&'static str> {
+    REMOVED.iter().map(|(key, _)| *key).find(|key| {
+        let variable = keys::environment_name(key);
+        name == variable
+            || name.starts_with("PILLION_CONNECTOR_") && name.ends_with(variable.trim_start_matches("PILLION"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Layers, Part};
+
+    /// The problems of one assignment in a file, a variable and a flag.
+    fn problems(key: &str, value: &str) -> [String; 3] {
+        let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+        std::fs::write(&file, format!("{key} = '{value}'")).unwrap();
+        let mut layers: [Layers; 3] = Default::default();
+        layers[0].add_file(file.path());
+        layers[1].add_environment([(keys::environment_name(key), value.to_owned())].into_iter());
+        layers[2].add_set(&format!("{key}={value}"), &[Part::Process]);
+        layers.map(|layers| layers.finish().err().map(|error| error.to_string()).unwrap_or_default())
+    }
+
+    #[test]
+    fn a_removed_setting_is_refused_with_its_step_wherever_it_is_given() {
+        for (key, step) in REMOVED {
+            assert!(keys::find(key).is_none(), "{key}");
+            for problem in problems(key, "0.4") {
+                assert!(problem.contains(step), "{problem}");
+            }
+        }
+        let [in_file, in_variable, _] = problems("connector.orders.outbox.retention.basis", "timestamp");
+        assert!(in_file.contains("so remove it") && in_variable.contains("so remove it"), "{in_file} {in_variable}");
+    }
+
+    #[test]
+    fn the_line_of_release_0_5_0_is_accepted() {
+        assert_eq!(problems("defaults", "0.5"), ["", "", ""]);
+    }
+}
