@@ -37,7 +37,7 @@ build: ## Build the optimized binary, target/release/pillion
 	$(CARGO) build --release --package pillion
 
 ##@ Everyday checks
-.PHONY: test test-all test-quick test-named test-needs lint-text lint format generated api
+.PHONY: test test-all test-quick test-named test-needs lint-text lint format generated
 
 test: test-needs lint-text ## Run the linters and the short tier of tests; installs missing test dependencies first
 	@CARGO="$(CARGO)" .ci/test short
@@ -77,9 +77,6 @@ generated: ## Regenerate the manual's reference and the dependency list; the ref
 	$(BUILD)/debug/pillion config keys --markdown > $(BUILD)/configuration.md
 	$(call update,$(BUILD)/configuration.md,docs/configuration.md)
 	REGENERATE=1 $(cargo-debug) test --tests --quiet -- cli::reference::
-
-api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
-	@CARGO="$(CARGO)" .ci/test api
 
 ##@ Packages and releases
 .PHONY: dist deb static package-files release-data test-packages test-upgrade test-live-upgrade

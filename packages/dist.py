@@ -52,7 +52,7 @@ class Release:
 
 
 def archive(release: Release) -> Files:
-    documents = ("LICENSE", "README.md", "CHANGELOG.md", "UPGRADING.md")
+    documents = ("LICENSE", "README.md", "CHANGELOG.md")
     files = {"pillion": release.program} | {name: read(name) for name in documents}
     files |= {"shop": release.shop} if release.shop else {}
     files |= inside("share/man/man1", release.manuals) | manual()
@@ -70,7 +70,7 @@ def deb(release: Release) -> Files:
     changelog = f"pillion ({version}) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- {MAINTAINER}  {date}\n"
     compressed = inside("man/man1", release.manuals) | {
         "doc/pillion/changelog": read("CHANGELOG.md"),
-        "doc/pillion/UPGRADING.md": read("UPGRADING.md"),
+        "doc/pillion/CHANGELOG.md": read("CHANGELOG.md"),
         "doc/pillion/changelog.Debian": changelog.encode(),
     }
     files = {

@@ -52,7 +52,6 @@ pub use storage::disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, 
 pub use storage::log::LogError;
 
 /// Unstable items for pillion's other crates.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::config::authentication::security_settings;
     pub use crate::config::declared_topics::{DeclaredTopic, parse as parse_declared_topics};

@@ -67,7 +67,6 @@ pub use status::{
 };
 
 /// Unstable items for pillion's other crates.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
     pub use crate::admin::capacity::ServerUsers;

@@ -102,7 +102,6 @@ impl Snapshot {
 
 /// A failure that a connector with `on.failure=pause` has not recovered from yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pause {
     /// The error of the latest attempt.
     pub reason: String,

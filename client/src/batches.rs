@@ -53,7 +53,6 @@ impl FetchSettings {
 
 /// One partition's part of a response.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PartitionBatches {
     /// The partition's number.
     pub partition: i32,

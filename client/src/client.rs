@@ -23,8 +23,6 @@ use crate::share::ShareConsumer;
 use crate::transaction::{TransactionError, TransactionalConfig, TransactionalProducer};
 
 /// A client's settings, named as Kafka's own.
-///
-/// This struct gains no fields: a new option goes into [`ClientOptions`].
 #[derive(Debug, Clone)]
 pub struct ClientConfig {
     /// `host:port` of some brokers, tried in turn; the others are learnt from them.

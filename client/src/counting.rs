@@ -36,7 +36,6 @@ pub struct RecordCounter {
 
 /// A number of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordCount {
     /// The number, or an upper bound of it.
     pub records: u64,
@@ -46,7 +45,6 @@ pub struct RecordCount {
 
 /// The start of a partition's last records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TailStart {
     /// The offset to read from.
     pub offset: i64,
@@ -56,7 +54,6 @@ pub struct TailStart {
 
 /// The offsets in a range that hold records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordOffsets {
     /// Runs of consecutive offsets, in ascending order.
     pub runs: Vec<Range<i64>>,

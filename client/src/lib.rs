@@ -23,7 +23,6 @@ mod coordinator;
 mod counting;
 mod error;
 mod group;
-#[doc(hidden)]
 pub mod internal;
 mod metadata;
 mod offsets;

@@ -5,7 +5,6 @@ use std::time::Duration;
 /// Settings beyond [`crate::ClientConfig`], for [`crate::Client::connect_with`]. New options of the client, its
 /// producers and its consumers are added here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClientOptions {
     /// `connections.max.idle.ms`: a connection without requests for this long is closed, and opened again when it is
     /// needed. `None` keeps it open. The default is 3 minutes, because some load balancers silently drop a connection
@@ -28,10 +27,8 @@ pub struct ClientOptions {
     pub fail_if_unreachable: bool,
     /// Whether producers leave the creation of topics to the caller. They then never ask a broker to create one, and the
     /// records for a topic that was deleted or recreated since their first one fail with UNKNOWN_TOPIC_ID.
-    #[doc(hidden)]
     pub keeps_topics: bool,
     /// Whether a pillion broker with `transaction.visibility=committed` shows this client its logs as they are.
-    #[doc(hidden)]
     pub reads_whole_log: bool,
 }
 

@@ -25,7 +25,6 @@ mod guard;
 mod health;
 mod history;
 mod hosts;
-#[doc(hidden)]
 pub mod internal;
 mod login;
 mod memory;

@@ -16,7 +16,6 @@ use crate::hosts::AllowedHosts;
 
 /// Further settings, for [`crate::Console::start_with`]. New options of the console are added here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConsoleOptions {
     pub(crate) allowed_hosts: Option<AllowedHosts>,
     pub(crate) metrics_listen: Option<String>,

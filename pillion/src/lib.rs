@@ -33,7 +33,6 @@ use std::io;
 use std::process::ExitCode;
 
 /// Runs the command that the process's arguments name, and returns its exit code.
-#[doc(hidden)]
 pub fn run() -> ExitCode {
     match cli::CommandLine::read().execute() {
         Ok(()) => ExitCode::SUCCESS,

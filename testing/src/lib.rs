@@ -42,7 +42,7 @@ pub enum StartError {
     Place(#[source] io::Error),
     /// The broker itself.
     #[error("the broker did not start")]
-    Broker(#[source] pillion_broker::StartError),
+    Broker(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// A running broker. Dropping it stops it and removes what it has stored.
@@ -103,7 +103,7 @@ fn run(config: BrokerConfig, started: oneshot::Sender<Result<SocketAddr, StartEr
         match Broker::start(config).await {
             Ok(broker) => serve(broker, started, stop).await,
             Err(error) => {
-                let _ = started.send(Err(StartError::Broker(error)));
+                let _ = started.send(Err(StartError::Broker(error.into())));
             }
         }
     });

@@ -9,7 +9,6 @@ use thiserror::Error;
 /// A TLS setting that cannot be used. The message is complete: there is no separate `source()`.
 #[derive(Debug, Clone, Error)]
 #[error("{setting}{}: {kind}", path.as_ref().map(|path| format!(" ({})", path.display())).unwrap_or_default())]
-#[non_exhaustive]
 pub struct TlsError {
     /// The setting, as the user wrote it.
     pub setting: String,
@@ -29,7 +28,6 @@ impl TlsError {
 
 /// The cause of a [`TlsError`].
 #[derive(Debug, Clone, Error)]
-#[non_exhaustive]
 pub enum ErrorKind {
     /// The file is missing, unreadable or too large.
     #[error("cannot read the file: {0}")]

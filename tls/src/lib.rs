@@ -34,7 +34,6 @@ pub use source::Source;
 pub use trust_store::TrustStore;
 
 /// For pillion's own crates. These items may change in any release.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::client::{ClientSettings, ReloadingClientConfig, TrustSource};
     pub use crate::expiry::{Expiring, Store, expiring};

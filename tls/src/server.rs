@@ -18,7 +18,6 @@ const SESSIONS_MAX: usize = 256;
 
 /// `ssl.client.auth`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum ClientAuth {
     /// No client certificate is asked for.
     #[default]
@@ -44,7 +43,6 @@ impl ClientAuth {
 
 /// The settings of a TLS server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ServerSettings {
     /// The server's key and certificate chain.
     pub key_store: KeyStore,

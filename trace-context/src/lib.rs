@@ -33,7 +33,6 @@ pub use traceparent::{InvalidTraceParent, SpanId, TRACEPARENT_LENGTH, TraceId, T
 pub use tracestate::{InvalidTraceState, MAX_TRACESTATE_BYTES, MAX_TRACESTATE_MEMBERS, TraceState};
 
 /// For pillion's own crates. These items may change in any release.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::properties::format_baggage;
     pub use crate::tls_failure::TlsFailure;

@@ -20,7 +20,6 @@ const LISTENER_PREFIX: &str = "listener.name.";
 
 /// The protection of a listener's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SecurityProtocol {
     /// No encryption and no authentication.
     Plaintext,

@@ -61,7 +61,6 @@ impl BudgetSetting {
 
 /// A use of memory that outside input can grow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemoryPool {
     /// Connections, request frames, decoded requests and responses.
     Requests,

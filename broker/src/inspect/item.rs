@@ -9,7 +9,6 @@ use super::{Batch, ControlMarker, FileKind, Finding};
 /// One thing in a file. Serialized, `type` says which.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
-#[non_exhaustive]
 pub enum Item {
     /// A file begins.
     File {

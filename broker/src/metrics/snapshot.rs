@@ -148,7 +148,6 @@ pub struct DiskSnapshot {
 
 /// The state of authentication. Counters begin at 0 with the process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AuthenticationSnapshot {
     /// Logins with SASL or a client certificate, including re-authentications.
     pub successes: u64,

@@ -15,7 +15,6 @@ use crate::source::chunks::{NO_KEY, Reader, emit_statement};
 
 /// A request to a table connector.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SnapshotRequest {
     /// Publish the table's rows again, after any snapshot of it that is running.
     Start {
@@ -31,7 +30,6 @@ pub enum SnapshotRequest {
 
 /// A request was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SnapshotRequested {
     /// There is nothing to report.
     Sent,
@@ -41,7 +39,6 @@ pub enum SnapshotRequested {
 
 /// A request was not sent.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum SnapshotRequestError {
     /// The database cannot be reached, or refused a statement.
     #[error(transparent)]

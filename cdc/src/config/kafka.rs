@@ -16,7 +16,6 @@ use crate::router::{Converter, is_topic_name};
 
 /// Settings of the connection to Kafka, and the place for any new connector option that does not concern table capture.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KafkaOptions {
     /// `progress.topic.prefix`: the progress topic is named `<prefix><system id>-<slot>`. Default
     /// `__pillion-progress-`. When it changes, the connector moves its progress to the new topic.

@@ -9,7 +9,6 @@ const LAYOUT_BYTES_MAX: usize = 48 << 20;
 
 impl ConnectorConfig {
     /// Gives a table connector a memory budget in bytes. It lowers defaults, and leaves explicit settings as they are.
-    #[doc(hidden)]
     pub fn set_memory_budget(&mut self, bytes: usize) {
         self.capture.memory_budget = Some(bytes);
         // A row is in memory several times on its way: as it was read, as a record, in a batch, and in the broker.

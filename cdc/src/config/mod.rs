@@ -78,9 +78,6 @@ pub enum OnPartitionsChanged {
 }
 
 /// Everything a connector needs to know. Fields say the option's name, its unit and its default.
-///
-/// This struct gains no fields: a new option is stored in [`CaptureOptions`] if it concerns table capture, and otherwise
-/// in [`KafkaOptions`].
 #[derive(Debug, Clone)]
 pub struct ConnectorConfig {
     /// The database.

@@ -28,8 +28,6 @@ pub enum SnapshotMode {
 }
 
 /// Options of the source. Fields say the option's name, its unit and its default.
-///
-/// This struct gains no fields: a new option is stored in [`KafkaOptions`](crate::KafkaOptions).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceOptions {
     /// `source.mode`: `replication` (default) or `polling`.

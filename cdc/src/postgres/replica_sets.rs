@@ -221,7 +221,6 @@ impl ReplicaSetTable {
     ///
     /// # Errors
     /// As `swap`, and while a restore may be about to create or fill the table. [`read`](Self::read) then fails likewise.
-    #[doc(hidden)]
     pub async fn reinsert(&self, row: &ReplicaSetRow) -> Result<bool, ReplicaSetTableError> {
         let control = self.check_no_restore(self.take_connection().await?).await?;
         self.release(control, None).await?;
@@ -235,7 +234,6 @@ impl ReplicaSetTable {
     ///
     /// # Errors
     /// As [`swap`](Self::swap).
-    #[doc(hidden)]
     pub async fn amend(&self, stored: &ReplicaSetRow, document: String) -> Result<bool, ReplicaSetTableError> {
         let ReplicaSetRow { version, server: ServerHistory { system_id, timeline }, .. } = stored;
         let statement = format!(
@@ -251,7 +249,6 @@ impl ReplicaSetTable {
     ///
     /// # Errors
     /// When the server cannot be reached, or refuses.
-    #[doc(hidden)]
     pub async fn create_table(&self) -> Result<(), ReplicaSetTableError> {
         let control = self.take_connection().await?;
         self.create(&control).await?;

@@ -8,7 +8,6 @@ use crate::router::LayoutError;
 
 /// One thing that is not as it must be. The message says what to do.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum CheckFailure {
     /// The server does not write what logical decoding needs.
     #[error(

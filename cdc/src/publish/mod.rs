@@ -97,7 +97,6 @@ pub trait Cluster: Send + Sync {
     }
 
     /// Takes the error that has ended a publisher, before the next one connects.
-    #[doc(hidden)]
     fn note_failure(&self, _error: &PublishError) {}
 }
 
@@ -112,13 +111,11 @@ pub trait Publisher: Send + Sync {
     fn progress(&self) -> Option<&Progress>;
 
     /// The PostgreSQL commit time of the latest progress's last row, in microseconds since the Unix epoch, if it is stored.
-    #[doc(hidden)]
     fn commit_time(&self) -> Option<i64> {
         None
     }
 
     /// Sets the commit time that is stored with the next progress.
-    #[doc(hidden)]
     fn set_commit_time(&mut self, _micros: Option<i64>) {}
 
     /// Where there is no progress: another database system that has published here under the slot's name.
@@ -143,7 +140,6 @@ pub trait Publisher: Send + Sync {
     ///
     /// # Errors
     /// [`PublishError`].
-    #[doc(hidden)]
     fn topic_ids(
         &mut self,
         topics: &[Arc<str>],
@@ -152,7 +148,6 @@ pub trait Publisher: Send + Sync {
     }
 
     /// The client, if the publisher writes to a Kafka cluster.
-    #[doc(hidden)]
     fn client(&self) -> Option<&pillion_client::Client> {
         None
     }

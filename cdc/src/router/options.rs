@@ -32,8 +32,6 @@ pub enum JsonNull {
 }
 
 /// Which columns mean what, and how topics are named. The defaults are Debezium's but for `additional`.
-///
-/// This struct gains no fields: a new option is stored in [`KafkaOptions`](crate::KafkaOptions).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterOptions {
     /// `table.field.event.id`: the event's unique id, sent as header `id`. Default `id`.

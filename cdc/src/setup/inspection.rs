@@ -10,7 +10,6 @@ use crate::preflight::{CheckFailure, captured, server, slot_state};
 
 /// What [`apply`](super::apply) would find in a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SetupInspection {
     /// The objects that it sets up, such as `table public.outbox`, and whether each exists already.
     pub objects: Vec<(String, bool)>,

@@ -16,7 +16,6 @@ const TABLES_MAX: usize = 10_000;
 
 /// The kind of a change event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TableOperation {
     /// An inserted row (`c`).
     Create,
@@ -48,7 +47,6 @@ impl TableOperation {
 
 /// The state of a table's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum TableSnapshotState {
     /// No snapshot was taken or requested.
     #[default]
@@ -84,7 +82,6 @@ impl TableSnapshotState {
 
 /// The progress of a table's latest snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct TableSnapshot {
     /// Its state.
     pub state: TableSnapshotState,
@@ -108,7 +105,6 @@ impl TableSnapshot {
 
 /// The status of one captured table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TableStatus {
     /// The name that the table is captured under.
     pub table: TableName,

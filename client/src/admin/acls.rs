@@ -17,7 +17,6 @@ macro_rules! coded {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $code:literal $text:literal,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[non_exhaustive]
         pub enum $name {
             /// A value that this client does not know.
             Unknown = 0,
@@ -95,7 +94,6 @@ coded! {
 
 /// The resources that an ACL applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct AclResource {
     /// The type of the resources.
     pub resource_type: AclResourceType,
@@ -124,7 +122,6 @@ impl AclResource {
 
 /// One access control entry with its resources: Kafka's `AclBinding`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct Acl {
     /// The principal with its type, such as `User:alice`. `User:*` is everyone.
     pub principal: String,
@@ -168,7 +165,6 @@ impl fmt::Display for Acl {
 
 /// Selects ACLs. A field that is `None` matches every value, so the default selects all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AclFilter {
     /// The principal, compared literally.
     pub principal: Option<String>,

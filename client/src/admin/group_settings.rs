@@ -13,7 +13,6 @@ const DYNAMIC_GROUP_CONFIG: i8 = 8;
 
 /// One setting of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupSetting {
     /// The key.
     pub name: String,

@@ -40,7 +40,6 @@ impl fmt::Display for QuotaEntity {
 
 /// The quotas of one entity.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ClientQuotas {
     /// The entity.
     pub entity: QuotaEntity,

@@ -22,7 +22,6 @@ const SHARE: &str = "share";
 
 /// A share group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareOffset {
     /// The topic's name.
     pub topic: String,

@@ -122,7 +122,6 @@ impl Admin {
     ///
     /// # Errors
     /// [`AdminError::Client`] when there was no response.
-    #[doc(hidden)]
     pub async fn topic_ids(&self, topics: &[String]) -> Result<Vec<Option<Uuid>>, AdminError> {
         let id = |topic: MetadataResponseTopic| {
             let exists = topic.error_code != ErrorCode::UnknownTopicOrPartition.code();

@@ -15,7 +15,6 @@ const SALT_BYTES: usize = 32;
 
 /// A SCRAM mechanism. A user has a separate credential for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum ScramMechanism {
     /// SCRAM-SHA-256.
     Sha256 = 1,
@@ -39,7 +38,6 @@ impl ScramMechanism {
 
 /// A user who has SCRAM credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ScramUser {
     /// The name, without `User:`.
     pub name: String,

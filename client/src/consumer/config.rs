@@ -29,9 +29,6 @@ impl IsolationLevel {
 }
 
 /// A consumer's settings, named as Kafka's own.
-///
-/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions), or into
-/// [`ConsumerLimits`] if it limits memory.
 #[derive(Debug, Clone)]
 pub struct ConsumerConfig {
     /// How long a broker may hold a fetch that finds nothing. 500 ms.
@@ -65,7 +62,6 @@ impl Default for ConsumerConfig {
 ///
 /// A record or batch over a limit fails the poll with [`ClientError::Records`](crate::ClientError::Records).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConsumerLimits {
     /// A poll returns once its records take this many bytes; it always has room for one. 8 MiB.
     pub poll_bytes: usize,

@@ -20,7 +20,6 @@ pub enum OffsetReset {
 
 /// The rebalance protocol that a member uses (`group.protocol`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum GroupProtocol {
     /// JoinGroup and SyncGroup: one member computes the assignment.
     #[default]
@@ -31,8 +30,6 @@ pub enum GroupProtocol {
 }
 
 /// A group consumer's settings, named as Kafka's own.
-///
-/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions).
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
     /// The group's name.

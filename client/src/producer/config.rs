@@ -28,8 +28,6 @@ impl Acks {
 }
 
 /// A producer's settings.
-///
-/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions).
 #[derive(Debug, Clone)]
 pub struct ProducerConfig {
     /// Bytes of one batch before compression, at most; a single larger record makes a batch of its own. 1 MiB, which

@@ -17,7 +17,6 @@ const GAP: i8 = 0;
 
 /// The outcome of processing a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Acknowledgement {
     /// The record was processed, and is not delivered again.
     Accept = 1,

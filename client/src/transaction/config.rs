@@ -5,8 +5,6 @@ use std::time::Duration;
 use crate::producer::ProducerConfig;
 
 /// A transactional producer's settings, named as Kafka's own.
-///
-/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions).
 #[derive(Debug, Clone)]
 pub struct TransactionalConfig {
     /// Names the producer across restarts: a new one fences the one before, and ends what that left open.

@@ -12,8 +12,8 @@ const REMOVED: [(&str, &str); 5] = [
     ),
     (
         "backup.slot.copies",
-        "this setting no longer exists, so remove it. Backups copy a slot whenever a recovery could not restore its events \
-         from the outbox",
+        "this setting no longer exists, so remove it. If a service sends logical messages or deletes its outbox rows, set \
+         on.gap=stop instead, so that every backup keeps a copy of its slot",
     ),
     (
         "group.added.partitions.reset",

@@ -22,7 +22,6 @@ pub use port::HeldPort;
 use programs::{as_user, find_binaries, find_version, readable_directory, run, service_user};
 
 /// Unstable items for pillion's own tests.
-#[doc(hidden)]
 pub mod internal {
     pub use crate::successor::start_upgradable;
 }

@@ -62,7 +62,6 @@ impl RecordTracerProvider {
 
     /// Gives the exporter time to make room for `spans` more spans. A caller that ends spans in bursts awaits this first.
     /// It returns at once if the collector does not keep up.
-    #[doc(hidden)]
     pub async fn wait_for_room(&self, spans: usize) {
         if let Some(backlog) = self.backlog.as_ref().filter(|_| spans > 0) {
             backlog.wait_for_room(spans).await;

@@ -16,7 +16,6 @@ use fields::{Fields, Source, Spanning};
 
 /// A batch that could not be read or written as a stream.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum StreamError {
     /// The batch is corrupt, or exceeds [`StreamLimits::decompressed_bytes`].
     #[error(transparent)]
@@ -33,7 +32,6 @@ pub enum StreamError {
 
 /// The limits of a [`RecordStream`]. Neither applies to an uncompressed batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamLimits {
     /// The resident memory of the codec in bytes. Unlimited by default.
     pub memory_bytes: usize,
@@ -57,7 +55,6 @@ impl Default for StreamLimits {
 
 /// How much of a record [`RecordStream::next_record`] keeps. The rest is skipped without being allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FieldLimits {
     /// Bytes of the key.
     pub key_bytes: usize,
@@ -79,7 +76,6 @@ impl FieldLimits {
 
 /// A record's position, timestamp and true sizes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RecordSummary {
     /// The offset in the partition, as the record declares it.
     pub offset: i64,
@@ -97,7 +93,6 @@ pub struct RecordSummary {
 
 /// A record that may have been truncated to [`FieldLimits`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StreamedRecord {
     /// The part that was kept. Invalid UTF-8 in a header key is replaced with U+FFFD, as Kafka's Java client does.
     pub record: Record,

@@ -25,7 +25,6 @@ const DURABILITY_POLL: Duration = Duration::from_millis(5);
 
 /// Why a cut was not taken, or was abandoned.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum CutError {
     /// The broker has stopped, does not lead, or has begun another term.
     #[error("the broker is stopping, or is not the leader of its replica set. The leader takes the next backup")]

@@ -35,7 +35,6 @@ const IGNORED: [&str; 8] =
 
 /// Why a restore failed. The directory is then unchanged, or an unfinished restore.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum RestoreError {
     /// The directory has this entry.
     #[error("the directory {} is not empty: it contains {:?}. Choose an empty directory", .0.display(), .1)]

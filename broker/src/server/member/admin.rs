@@ -35,7 +35,6 @@ pub struct ReplicaSetAdmin {
 
 impl ReplicaSetAdmin {
     /// The advice to restore a backup, if electing this member would start an empty set beside it.
-    #[doc(hidden)]
     pub async fn restore_advice(&self, node_id: i32) -> Option<String> {
         self.request_statuses().join_all().await.into_iter().flatten().find(|it| it.node_id == node_id)?.restore_advice
     }
@@ -58,7 +57,6 @@ impl ReplicaSetAdmin {
     ///
     /// # Errors
     /// Likewise.
-    #[doc(hidden)]
     pub async fn connect_read_only(arbiter: &dyn Arbiter, config: &BrokerConfig) -> Result<Self, ReplicaSetError> {
         Ok(Self::read(arbiter, config).await?.0)
     }
@@ -130,7 +128,6 @@ impl ReplicaSetAdmin {
     }
 
     /// Describes the acknowledged records that a command may lose now, if there are any.
-    #[doc(hidden)]
     pub async fn possible_loss(&self, command: ReplicaSetCommand) -> Option<String> {
         if !matches!(command, ReplicaSetCommand::Repair | ReplicaSetCommand::ElectUnclean { .. }) {
             return None;

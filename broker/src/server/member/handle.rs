@@ -22,7 +22,6 @@ use crate::state::cluster::PendingCommand;
 
 /// The reason that a member did not start, or has halted.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum MemberError {
     /// A setting is not possible in a replica set.
     #[error(transparent)]
@@ -40,7 +39,6 @@ pub enum MemberError {
 
 /// A change of a replica set that an operator requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReplicaSetCommand {
     /// Hands the leadership over, and succeeds once the successor serves.
     Switchover {
@@ -89,7 +87,6 @@ impl ReplicaSetError {
     }
 
     /// Whether the members did not find the operator's proof in their database. A change of the row may have removed it.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_unproven(&self) -> bool {
         *self == Self::new(CommandError::OtherDatabase)
@@ -129,7 +126,6 @@ impl ReplicaSet {
     }
 
     /// Whether the leader is another member that cannot connect to its connectors' databases.
-    #[doc(hidden)]
     #[must_use]
     pub fn leader_lacks_sources(&self) -> bool {
         self.0.view.borrow().leader_lacks_sources
@@ -137,7 +133,6 @@ impl ReplicaSet {
 
     /// Reports whether this member can connect to them, or `None` if that was not checked. A leader that cannot hands over
     /// to a member that can.
-    #[doc(hidden)]
     pub async fn report_sources(&self, are_reachable: Option<bool>) {
         let _ = self.0.inputs.send(Input::SourcesChecked(are_reachable)).await;
     }

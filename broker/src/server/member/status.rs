@@ -9,7 +9,6 @@ use crate::membership::{Address, ArbiterState, Member, NodeId, Role, Standing, V
 /// A member's part in its replica set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum MemberRole {
     /// The set has not admitted the node yet.
     Joining,
@@ -52,7 +51,6 @@ impl From<Role> for MemberRole {
 /// A replica set as one member sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ReplicaSetStatus {
     /// `cluster.name`.
     pub name: String,
@@ -91,7 +89,6 @@ pub struct ReplicaSetStatus {
     #[serde(default)]
     pub is_verified: Option<bool>,
     /// While no leader serves and the reporting member has no records: the advice to restore the backups that exist.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_advice: Option<String>,
 }
@@ -99,7 +96,6 @@ pub struct ReplicaSetStatus {
 /// One member in a [`ReplicaSetStatus`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct MemberStatus {
     /// `node.id`.
     pub node_id: i32,

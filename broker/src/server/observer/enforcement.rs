@@ -7,7 +7,6 @@ use crate::state::BrokerState;
 
 /// The effect of ACLs and quotas since the broker started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct EnforcementSnapshot {
     /// Operations that the authorizer denied. Filtered listings do not count.
     pub denials: u64,

@@ -10,7 +10,6 @@ use crate::state::BrokerState;
 
 /// Counts of records over all share groups since the broker started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ShareSnapshot {
     /// Deliveries, including repeated ones.
     pub deliveries: u64,

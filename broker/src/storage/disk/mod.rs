@@ -54,7 +54,6 @@ pub trait Disk: Send + Sync + 'static {
     }
 
     /// Sets the time that [`Self::modified`] returns.
-    #[doc(hidden)]
     fn set_modified(&self, _path: &Path, _time: SystemTime) -> io::Result<()> {
         Ok(())
     }

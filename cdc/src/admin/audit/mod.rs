@@ -43,7 +43,6 @@ pub use report::{Audit, AuditedEvent, Unverifiable};
 
 /// The scope of an audit.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct AuditOptions {
     /// Audit only rows written at or after this time, in milliseconds since the Unix epoch, and take all of them as
     /// meant to be published. 0 stands for every row, including those without a time. By default all rows are audited,
@@ -57,7 +56,6 @@ pub struct AuditOptions {
 
 /// A stage of an audit, for a progress bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AuditStage {
     /// Reading the tables; counts rows.
     Rows,
@@ -74,7 +72,6 @@ type OnProgress<'a> = &'a (dyn Fn(AuditStage, u64, u64) + Sync);
 
 /// The audit could not be completed.
 #[derive(Debug, Error)]
-#[non_exhaustive]
 pub enum AuditError {
     /// The database.
     #[error(transparent)]

@@ -10,7 +10,6 @@ const LISTED_MAX: usize = 100;
 
 /// The findings of an audit. Each audited row is delivered, dead-lettered, pending, missing or unverifiable.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Audit {
     /// Rows whose event is in its topic, once or more.
     pub delivered: u64,
@@ -38,7 +37,6 @@ pub struct Audit {
 
 /// A missing or repeated event.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AuditedEvent {
     /// Its `id` header. One of more than 47 bytes is abbreviated.
     pub id: String,
@@ -50,7 +48,6 @@ pub struct AuditedEvent {
 
 /// A possible explanation for an absent event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Unverifiable {
     /// The row may predate the connector's first start.
     BeforeStart,

@@ -85,7 +85,6 @@ pub(crate) enum Hold {
 
 /// Why a table's records may differ from its rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Staleness {
     /// What happens next.
     pub state: StaleState,
@@ -95,7 +94,6 @@ pub struct Staleness {
 
 /// What happens next to a stale table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StaleState {
     /// The connector is resynchronizing it, or will when its turn comes.
     Resynchronizing,

@@ -58,7 +58,6 @@ pub(in crate::connector) async fn supervise(
 
 impl PostgresUrl {
     /// Whether a session can be opened. The caller sets the timeout.
-    #[doc(hidden)]
     pub async fn is_reachable(&self) -> bool {
         Control::connect(self).await.is_ok()
     }

@@ -8,7 +8,6 @@
 //! Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent
 //! span's id.
 
-#[doc(hidden)]
 pub mod internal;
 
 use anyhow::{Context as _, Result, bail};

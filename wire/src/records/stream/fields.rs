@@ -8,7 +8,6 @@ use crate::records::decoder::Input;
 
 /// A variable-length field of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Field {
     /// The record's key.
     Key,
@@ -22,7 +21,6 @@ pub enum Field {
 
 /// A part of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FieldChunk<'a> {
     /// The field that the chunk belongs to.
     pub field: Field,
