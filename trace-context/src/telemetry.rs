@@ -23,7 +23,6 @@ mod attribute_length;
 mod backlog;
 mod delivery;
 mod diagnostics;
-mod direct_span;
 mod escape;
 mod exporter;
 mod failure;
@@ -50,8 +49,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 pub use delivery::ExportCounts;
-#[allow(deprecated)]
-pub use direct_span::{DirectSpan, DirectSpans, DirectTracer, SpanTemplate};
 pub use log_pipeline::LogPipeline;
 pub use log_queue::{dropped_log_lines, flush_logs, queue_logs, write_stderr};
 pub use loggers::{LoggerChange, LoggerError, ROOT as ROOT_LOGGER, change_loggers, loggers};
@@ -68,8 +65,7 @@ pub use settings::{
 static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
 /// The process's provider of record tracers, once [`init`] has started an export.
-#[allow(deprecated)]
-static RECORD_TRACERS: OnceLock<DirectSpans> = OnceLock::new();
+static RECORD_TRACERS: OnceLock<RecordTracerProvider> = OnceLock::new();
 
 /// The process's meter, once [`init`] has started an export of metrics.
 static METER: OnceLock<Meter> = OnceLock::new();
@@ -192,8 +188,7 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
     }
     if let Some(pipeline) = &pipeline {
         TRACER.get_or_init(|| pipeline.tracer().clone());
-        #[allow(deprecated)]
-        RECORD_TRACERS.get_or_init(|| pipeline.direct().clone());
+        RECORD_TRACERS.get_or_init(|| pipeline.record_tracer_provider().clone());
         // Libraries that know only OpenTelemetry's API find the export here.
         opentelemetry::global::set_tracer_provider(pipeline.provider().clone());
         tracing::debug!(endpoint = crate::redact::url(pipeline.endpoint()), "exporting spans over OTLP");
@@ -247,15 +242,7 @@ pub fn tracer() -> Option<&'static SdkTracer> {
 }
 
 /// The provider of tracers for individual records, or `None` if no spans are exported.
-#[allow(deprecated)]
 pub fn record_tracer_provider() -> Option<&'static RecordTracerProvider> {
-    RECORD_TRACERS.get().map(|spans| &spans.0)
-}
-
-/// The deprecated form of [`record_tracer_provider`].
-#[deprecated(note = "use record_tracer_provider")]
-#[allow(deprecated)]
-pub fn direct_spans() -> Option<&'static DirectSpans> {
     RECORD_TRACERS.get()
 }
 

@@ -15,8 +15,6 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::TelemetryError;
 use super::delivery::{Delivery, ExportCounts};
-#[allow(deprecated)]
-use super::direct_span::DirectSpans;
 use super::layers;
 use super::record_tracer::RecordTracerProvider;
 use super::settings::{SamplerSetting, SpanLimits, TelemetrySettings};
@@ -31,8 +29,6 @@ pub const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 pub struct SpanPipeline {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
-    #[allow(deprecated)]
-    direct: DirectSpans,
     records: RecordTracerProvider,
     delivery: Arc<Delivery>,
     endpoint: String,
@@ -48,9 +44,7 @@ impl SpanPipeline {
         let records = RecordTracerProvider::exporting(processor.clone(), settings.sampler, &settings.limits);
         let provider = provider(processor, sampler(settings.sampler), &settings.limits);
         let tracer = provider.tracer_with_scope(conventions::scope("pillion"));
-        #[allow(deprecated)]
-        let direct = DirectSpans(records.clone());
-        Ok(Some(Self { provider, tracer, direct, records, delivery, endpoint: export.collector.endpoint.clone() }))
+        Ok(Some(Self { provider, tracer, records, delivery, endpoint: export.collector.endpoint.clone() }))
     }
 
     /// Starts spans without `tracing`, with the times the caller knows.
@@ -61,13 +55,6 @@ impl SpanPipeline {
     /// The provider of tracers for individual records, with the same sampler and limits.
     pub fn record_tracer_provider(&self) -> &RecordTracerProvider {
         &self.records
-    }
-
-    /// The deprecated form of [`record_tracer_provider`](Self::record_tracer_provider).
-    #[deprecated(note = "use record_tracer_provider")]
-    #[allow(deprecated)]
-    pub fn direct(&self) -> &DirectSpans {
-        &self.direct
     }
 
     /// What makes tracers of other scopes.

@@ -3,7 +3,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod collector;
-mod direct_span;
 mod export;
 mod http;
 mod http_client;
@@ -11,4 +10,5 @@ mod logs;
 mod metrics;
 mod negotiation;
 mod process;
+mod record_tracer;
 mod retries;

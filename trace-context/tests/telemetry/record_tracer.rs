@@ -1,18 +1,14 @@
-//! Spans of individual records, mostly through the deprecated wrappers, which cover `RecordTracer` too.
-
-#![allow(deprecated)]
+//! Spans of individual records.
 
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use opentelemetry::trace::{SpanId as OtelSpanId, SpanKind};
+use opentelemetry::trace::{Span as _, SpanBuilder, SpanId as OtelSpanId, SpanKind, Status};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::{Span, span};
-use pillion_trace_context::telemetry::{
-    DirectSpans, Parent, RecordTracerProvider, SamplerSetting, SpanLimits, SpanTemplate,
-};
+use pillion_trace_context::telemetry::{Parent, RecordTracerProvider, SamplerSetting, SpanLimits};
 use pillion_trace_context::{TraceContext, TraceState, conventions};
 use prost::Message;
 
@@ -26,21 +22,24 @@ fn context(traceparent: &str) -> TraceContext {
     TraceContext { traceparent: traceparent.parse().unwrap(), tracestate, baggage: Some("k=v".to_owned()) }
 }
 
-fn template() -> SpanTemplate {
+fn template() -> SpanBuilder {
     let attributes = vec![KeyValue::new("system", "kafka"), KeyValue::new("port", 9092)];
-    SpanTemplate { scope: &SCOPE, name: "outbox relay", kind: SpanKind::Producer, attributes }
+    SpanBuilder::from_name("outbox relay")
+        .with_kind(SpanKind::Producer)
+        .with_attributes(attributes)
+        .with_start_time(at())
 }
 
-fn kept(sampler: SamplerSetting, limits: SpanLimits) -> DirectSpans {
-    DirectSpans::kept(10, sampler, limits)
+fn kept(sampler: SamplerSetting, limits: SpanLimits) -> RecordTracerProvider {
+    RecordTracerProvider::in_memory(10, sampler, limits)
 }
 
 fn at() -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(1_700_000_000_123)
 }
 
-fn sent(spans: &DirectSpans) -> ExportTraceServiceRequest {
-    ExportTraceServiceRequest::decode(spans.unsent()).unwrap()
+fn sent(spans: &RecordTracerProvider) -> ExportTraceServiceRequest {
+    ExportTraceServiceRequest::decode(spans.take_encoded()).unwrap()
 }
 
 fn only(request: &ExportTraceServiceRequest) -> &Span {
@@ -50,13 +49,12 @@ fn only(request: &ExportTraceServiceRequest) -> &Span {
 #[test]
 fn a_span_has_its_templates_and_its_own_attributes() {
     let spans = kept(SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
-    let mut span = spans.tracer(template()).start(&mut context(PARENT), at()).unwrap();
-    span.text("text", "");
-    span.printed("printed", 7);
-    span.integer("integer", -1);
-    span.float("float", 0.5);
-    span.boolean("boolean", false);
-    span.failed("gone");
+    let mut span = spans.tracer(SCOPE.clone()).start_child(&mut context(PARENT), template).unwrap();
+    span.set_attribute(KeyValue::new("text", ""));
+    span.set_attribute(KeyValue::new("integer", -1));
+    span.set_attribute(KeyValue::new("float", 0.5));
+    span.set_attribute(KeyValue::new("boolean", false));
+    span.set_status(Status::error("gone"));
     span.end();
     let request = sent(&spans);
     let span = only(&request);
@@ -73,7 +71,6 @@ fn a_span_has_its_templates_and_its_own_attributes() {
         ("system", Value::StringValue("kafka".to_owned())),
         ("port", Value::IntValue(9092)),
         ("text", Value::StringValue(String::new())),
-        ("printed", Value::StringValue("7".to_owned())),
         ("integer", Value::IntValue(-1)),
         ("float", Value::DoubleValue(0.5)),
         ("boolean", Value::BoolValue(false)),
@@ -102,7 +99,7 @@ fn it_takes_its_parents_place_in_the_context_and_leaves_the_rest() {
     let spans = kept(SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
     let mut context = context(PARENT);
     let before = context.clone();
-    drop(spans.tracer(template()).start(&mut context, at()));
+    drop(spans.tracer(SCOPE.clone()).start_child(&mut context, template));
     let request = sent(&spans);
     let span = only(&request);
     assert_eq!(span.span_id, context.traceparent.parent_id.to_bytes());
@@ -117,7 +114,7 @@ fn the_sampler_decides_as_it_does_for_other_spans() {
     let decided = |sampler, traceparent: &str| {
         let spans = kept(sampler, SpanLimits::DEFAULT);
         let mut after = context(traceparent);
-        let is_recorded = spans.tracer(template()).start(&mut after, at()).is_some();
+        let is_recorded = spans.tracer(SCOPE.clone()).start_child(&mut after, template).is_some();
         (is_recorded, after.traceparent.is_sampled(), after == context(traceparent))
     };
     let (recorded, refused, unchanged) = ((true, true, false), (false, false, false), (false, false, true));
@@ -142,9 +139,9 @@ fn the_sampler_decides_as_it_does_for_other_spans() {
 fn limits_keep_attributes_out_and_cut_texts() {
     let limits = SpanLimits { attributes: 3, value_characters: Some(4), ..SpanLimits::DEFAULT };
     let spans = kept(SamplerSetting::AlwaysOn, limits);
-    let mut span = spans.tracer(template()).start(&mut context(PARENT), at()).unwrap();
-    span.text("text", "ééééé");
-    span.integer("too many", 1);
+    let mut span = spans.tracer(SCOPE.clone()).start_child(&mut context(PARENT), template).unwrap();
+    span.set_attribute(KeyValue::new("text", "ééééé"));
+    span.set_attribute(KeyValue::new("too many", 1));
     span.end();
     let request = sent(&spans);
     let span = only(&request);
@@ -152,7 +149,7 @@ fn limits_keep_attributes_out_and_cut_texts() {
     assert_eq!((span.attributes.len(), span.dropped_attributes_count), (3, 1));
     assert!(text(0).contains("\"kafk\"") && text(2).contains("\"éééé\""), "{:?}", span.attributes);
     let fewer = kept(SamplerSetting::AlwaysOn, SpanLimits { attributes: 1, ..SpanLimits::DEFAULT });
-    drop(fewer.tracer(template()).start(&mut context(PARENT), at()));
+    drop(fewer.tracer(SCOPE.clone()).start_child(&mut context(PARENT), template));
     let request = sent(&fewer);
     assert_eq!((only(&request).attributes.len(), only(&request).dropped_attributes_count), (1, 1));
 }
@@ -160,16 +157,19 @@ fn limits_keep_attributes_out_and_cut_texts() {
 #[test]
 fn a_span_that_somebody_has_decided_on_is_sent_whatever_the_ratio_unless_the_sampler_says_never() {
     let spans = kept(SamplerSetting::TraceIdRatio(0.0), SpanLimits { links: 2, ..SpanLimits::DEFAULT });
-    let (mut span, own) = spans.tracer(template()).start_decided("orders", Parent::None, at()).unwrap();
-    span.link(&[context(PARENT).traceparent; 3]);
-    span.end_at(at() + Duration::from_nanos(7));
+    let mut span = spans.tracer(SCOPE.clone()).start_sampled(template(), Parent::None).unwrap();
+    let trace_id = span.span_context().trace_id();
+    for _ in 0..3 {
+        span.add_link(context(PARENT).traceparent.to_span_context(), Vec::new());
+    }
+    span.end_with_timestamp(at() + Duration::from_nanos(7));
     let request = sent(&spans);
     let span = only(&request);
-    assert_eq!((span.name.as_str(), span.parent_span_id.len()), ("outbox relay orders", 0));
-    assert_eq!(span.trace_id, own.trace_id.to_bytes());
+    assert_eq!((span.name.as_str(), span.parent_span_id.len()), ("outbox relay", 0));
+    assert_eq!(span.trace_id, trace_id.to_bytes());
     assert_eq!((span.links.len(), span.dropped_links_count), (2, 1));
     assert_eq!(span.end_time_unix_nano - span.start_time_unix_nano, 7);
 
     let never = kept(SamplerSetting::AlwaysOff, SpanLimits::DEFAULT);
-    assert!(never.tracer(template()).start_decided("orders", Parent::None, at()).is_none());
+    assert!(never.tracer(SCOPE.clone()).start_sampled(template(), Parent::None).is_none());
 }
