@@ -81,7 +81,7 @@ struct PartitionData {
 impl BatchReader {
     pub(crate) fn new(client: Arc<ClientShared>, response_bytes_max: usize) -> Self {
         let mut connector = client.connector.clone();
-        connector.options.max_response_size = Some(response_bytes_max);
+        Arc::make_mut(&mut connector.config).max_response_size = Some(response_bytes_max);
         Self { client, pool: Pool::new(connector), response_bytes_max }
     }
 
@@ -204,7 +204,7 @@ impl std::fmt::Debug for BatchReader {
     }
 }
 
-/// Whether a request failed because its response exceeds [`crate::ClientOptions::max_response_size`].
+/// Whether a request failed because its response exceeds [`crate::ClientConfig::max_response_size`].
 #[must_use]
 pub fn is_response_too_large(error: &ClientError) -> bool {
     match error {

@@ -16,7 +16,6 @@ use crate::coordinator::Coordinators;
 use crate::error::ClientError;
 use crate::group::{self, GroupConfig, GroupConsumer, GroupError, GroupProtocol, TopicPartition};
 use crate::metadata::{Broker, Metadata, Refresher};
-use crate::options::ClientOptions;
 use crate::producer::{Producer, ProducerConfig};
 use crate::security::SecurityConfig;
 use crate::share::ShareConsumer;
@@ -39,6 +38,30 @@ pub struct ClientConfig {
     pub retry_backoff_max: Duration,
     /// How old what is known of brokers and leaders may get before it is asked for anew. 5 minutes.
     pub metadata_max_age: Duration,
+    /// `connections.max.idle.ms`: a connection without requests for this long is closed, and opened again when it is
+    /// needed. `None` keeps it open. The default is 3 minutes, because some load balancers silently drop a connection
+    /// after 4.
+    pub connections_max_idle: Option<Duration>,
+    /// `max.request.size`: the largest Produce request in bytes, measured before compression. A record that cannot fit
+    /// fails with [`crate::ProduceError::RecordTooLarge`]. With `None`, the default, a request holds up to 8 MiB of
+    /// batches, or one larger batch.
+    pub max_request_size: Option<usize>,
+    /// Whether the client shuts down when a broker reports another cluster id than the one it first saw. Every new
+    /// connection is then checked before it is used. By default the client logs a warning and follows the new cluster.
+    pub stop_on_cluster_change: bool,
+    /// The most bytes of a response that are kept in memory; at least 1 KiB is. The rest of a longer response is
+    /// discarded, and its request fails with [`crate::ConnectionError::Decode`]. With `None`, the default, a response
+    /// may have 100 MiB.
+    pub max_response_size: Option<usize>,
+    /// Whether connecting fails within a second, with [`crate::ClientError::Connection`], if every bootstrap server refuses the
+    /// connection or has an unknown host name, or if one lacks an API that connecting needs. By default they are retried
+    /// until the request timeout. A client that has connected always retries.
+    pub fail_if_unreachable: bool,
+    /// Whether producers leave the creation of topics to the caller. They then never ask a broker to create one, and the
+    /// records for a topic that was deleted or recreated since their first one fail with UNKNOWN_TOPIC_ID.
+    pub keeps_topics: bool,
+    /// Whether a pillion broker with `transaction.visibility=committed` shows this client its logs as they are.
+    pub reads_whole_log: bool,
 }
 
 impl Default for ClientConfig {
@@ -51,6 +74,13 @@ impl Default for ClientConfig {
             retry_backoff: Duration::from_millis(100),
             retry_backoff_max: Duration::from_secs(1),
             metadata_max_age: Duration::from_secs(300),
+            connections_max_idle: Some(Duration::from_secs(180)),
+            max_request_size: None,
+            stop_on_cluster_change: false,
+            max_response_size: None,
+            fail_if_unreachable: false,
+            keeps_topics: false,
+            reads_whole_log: false,
         }
     }
 }
@@ -125,16 +155,8 @@ impl Client {
     /// [`ClientError::InvalidBootstrapServer`], [`ClientError::Certificates`]; at once [`ClientError::Connection`] when
     /// a server is there and will not let this client in ([`crate::ConnectionError::needs_other_settings`]).
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
-        Self::connect_with(config, ClientOptions::default()).await
-    }
-
-    /// [`Client::connect`] with further settings.
-    ///
-    /// # Errors
-    /// As [`Client::connect`].
-    pub async fn connect_with(config: ClientConfig, options: ClientOptions) -> Result<Self, ClientError> {
         let connector = Connector {
-            options,
+            config: Arc::new(config.clone()),
             throttling: Arc::default(),
             cluster_id: Arc::default(),
             client_id: config.client_id.as_str().into(),

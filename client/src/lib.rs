@@ -26,7 +26,6 @@ mod group;
 pub mod internal;
 mod metadata;
 mod offsets;
-mod options;
 mod producer;
 mod security;
 mod share;
@@ -51,7 +50,6 @@ pub use counting::{RecordCount, RecordCounter, RecordOffsets, TailStart};
 pub use error::ClientError;
 pub use group::{Assignor, GroupConfig, GroupConsumer, GroupError, GroupProtocol, OffsetReset, Polled, TopicPartition};
 pub use offsets::{ListedOffset, Offset};
-pub use options::ClientOptions;
 pub use pillion_wire::ErrorCode;
 pub use pillion_wire::records::{Compression, RecordHeader as Header};
 pub use producer::{

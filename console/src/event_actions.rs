@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use axum::http::{HeaderMap, Version};
 
-use crate::options::ConsoleOptions;
+use crate::config::ConsoleConfig;
 
 /// The routes that the setting opens.
 pub(crate) const PATHS: [&str; 5] = [
@@ -31,12 +31,12 @@ pub(crate) enum EventActions {
 
 impl EventActions {
     /// The rule for a console that listens on `address`.
-    pub(crate) fn of(options: &ConsoleOptions, address: SocketAddr) -> Self {
-        if !options.allows_event_actions {
+    pub(crate) fn of(config: &ConsoleConfig, address: SocketAddr) -> Self {
+        if !config.allows_event_actions {
             Self::Off
-        } else if options.login == Some(true) {
+        } else if config.login == Some(true) {
             Self::ByPermission
-        } else if address.ip().is_loopback() && options.allowed_hosts.is_none() {
+        } else if address.ip().is_loopback() && config.allowed_hosts.is_none() {
             // A loopback listener needs further host names only if a proxy serves it.
             Self::Direct
         } else {
@@ -74,11 +74,11 @@ mod tests {
             ("10.0.0.7:1", Some(false), EventActions::Off),
             ("0.0.0.0:1", Some(true), EventActions::ByPermission),
         ] {
-            let mut options = ConsoleOptions::default();
-            options.login = login;
-            assert_eq!(EventActions::of(&options, address.parse().unwrap()), expected, "{address}");
-            options.allows_event_actions = false;
-            assert_eq!(EventActions::of(&options, address.parse().unwrap()), EventActions::Off);
+            let mut config = ConsoleConfig::default();
+            config.login = login;
+            assert_eq!(EventActions::of(&config, address.parse().unwrap()), expected, "{address}");
+            config.allows_event_actions = false;
+            assert_eq!(EventActions::of(&config, address.parse().unwrap()), EventActions::Off);
         }
     }
 }

@@ -30,7 +30,6 @@ mod login;
 mod memory;
 mod metrics;
 mod open_letters;
-mod options;
 mod problems;
 mod process;
 mod saga_service;
@@ -41,8 +40,7 @@ mod transport;
 mod viewer;
 mod watched;
 
-pub use config::{ConsoleConfig, ConsoleConfigError};
-pub use options::ConsoleOptions;
+pub use config::{ConsoleConfig, ConsoleConfigError, console_settings};
 pub use server::{Console, ConsoleError, serve_routes};
 pub use traces::TraceStore;
 pub use watched::{Cluster, Watched, WatchedConnector};

@@ -35,7 +35,6 @@ use crate::guard::{ANSWER_MAX, Guard, guard};
 use crate::history::History;
 use crate::login::{self, Login};
 use crate::memory::Memory;
-use crate::options::ConsoleOptions;
 use crate::traces::TraceStore;
 use crate::transport::{self, TLS_BYTES};
 use crate::viewer::Viewer;
@@ -94,38 +93,30 @@ impl Console {
     /// # Errors
     /// [`ConsoleError::Listen`] when a chosen address cannot be had.
     pub async fn start(config: &ConsoleConfig) -> Result<Option<Self>, ConsoleError> {
-        Self::start_with(config, &ConsoleOptions::default()).await
-    }
-
-    /// [`Console::start`] with further settings; `None` when both listeners are switched off.
-    ///
-    /// # Errors
-    /// As [`Console::start`].
-    pub async fn start_with(config: &ConsoleConfig, options: &ConsoleOptions) -> Result<Option<Self>, ConsoleError> {
         // An explicit address is bound first, because the default one gives way.
-        let probes = bind(options.metrics_listen.as_deref(), true).await?;
+        let probes = bind(config.metrics_listen.as_deref(), true).await?;
         let page = bind(config.listen.as_deref(), config.is_listen_given).await?;
         let Some(&(_, address)) = page.as_ref().or(probes.as_ref()) else { return Ok(None) };
-        let certificate = options
+        let certificate = config
             .load_certificate()
             .map_err(|error| ConsoleError::Listen { bind: address.to_string(), source: io::Error::other(error) })?;
-        let memory = Memory::new(options.memory_budget.unwrap_or_else(MemoryBudget::detect));
+        let memory = Memory::new(config.memory_budget.unwrap_or_else(MemoryBudget::detect));
         let console = Self {
             address,
             metrics_address: probes.as_ref().map(|(_, address)| *address),
             serves_page: page.is_some(),
-            has_login: options.login == Some(true),
+            has_login: config.login == Some(true),
             certificate: certificate.map(Arc::new),
             trace_bytes: memory.trace_bytes(),
-            watched: Watched::new(options.awaits_start).with_stuck_time(options.stuck_time),
+            watched: Watched::new(config.awaits_start).with_stuck_time(config.stuck_time),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         };
         if let Some((listener, _)) = page {
-            console.serve_page(listener, config, options, &memory);
+            console.serve_page(listener, config, &memory);
         }
         if let Some((listener, address)) = probes {
-            console.serve_probes(listener, address, options, &memory);
+            console.serve_probes(listener, address, config, &memory);
         }
         let counting = crate::open_letters::keep_counting(console.watched.clone());
         console.tasks.spawn(console.stop.clone().run_until_cancelled_owned(counting));
@@ -136,13 +127,7 @@ impl Console {
         Ok(Some(console))
     }
 
-    fn serve_page(
-        &self,
-        listener: TcpListener,
-        config: &ConsoleConfig,
-        options: &ConsoleOptions,
-        memory: &Arc<Memory>,
-    ) {
+    fn serve_page(&self, listener: TcpListener, config: &ConsoleConfig, memory: &Arc<Memory>) {
         let (tasks, stop) = (&self.tasks, &self.stop);
         let history = Arc::new(History::new(memory.history_bytes()));
         let login = self.has_login.then(|| Login::new(&self.watched));
@@ -162,12 +147,12 @@ impl Console {
         let (of, until) = (self.watched.clone(), stop.clone());
         tasks.spawn(async move { history.keep(of, until).await });
         let rules = Guard::new(
-            options.hosts_for(self.address, config.listen.as_deref()),
+            config.hosts_for(self.address, config.listen.as_deref()),
             config.allow_writes,
             Arc::clone(memory),
             without_user,
         );
-        let rules = rules.allowing(EventActions::of(options, self.address));
+        let rules = rules.allowing(EventActions::of(config, self.address));
         let routes = routes.layer(from_fn_with_state(rules.requiring(login, self.certificate.is_some()), guard));
         let limits = Limits::within(memory.connection_bytes(), self.certificate.is_some());
         let service = HttpService { router: routes, limits, certificate: self.certificate.clone() };
@@ -175,10 +160,10 @@ impl Console {
         tracing::info!("console on {}", self.url());
     }
 
-    fn serve_probes(&self, listener: TcpListener, address: SocketAddr, options: &ConsoleOptions, memory: &Arc<Memory>) {
-        let is_restricted = self.has_login && !options.are_metrics_public;
+    fn serve_probes(&self, listener: TcpListener, address: SocketAddr, config: &ConsoleConfig, memory: &Arc<Memory>) {
+        let is_restricted = self.has_login && !config.are_metrics_public;
         let rules = Guard::new(
-            options.hosts_for(address, options.metrics_listen.as_deref()),
+            config.hosts_for(address, config.metrics_listen.as_deref()),
             false,
             Arc::clone(memory),
             self.view_without_user(is_restricted),
@@ -276,8 +261,8 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
 }
 
 /// Logs the warnings about these settings that a start would log. It binds no address and resolves no name.
-pub fn log_start_warnings(config: &ConsoleConfig, options: &ConsoleOptions, has_login: bool) {
-    let has_tls = !matches!(options.load_certificate(), Ok(None));
+pub fn log_start_warnings(config: &ConsoleConfig, has_login: bool) {
+    let has_tls = !matches!(config.load_certificate(), Ok(None));
     if let Some(Ok(address)) = shown(config).listen.map(|address| address.parse()) {
         warn_if_exposed(address, config, has_login, has_tls);
     }
@@ -301,7 +286,9 @@ fn shown(config: &ConsoleConfig) -> ConsoleConfig {
     if trace_url != config.trace_url {
         tracing::warn!("ui.trace.url contains credentials, which the console omits from its links; remove them");
     }
-    ConsoleConfig { trace_url, ..config.clone() }
+    let mut shown = config.clone();
+    shown.trace_url = trace_url;
+    shown
 }
 
 fn probe_routes() -> Router {

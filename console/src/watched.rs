@@ -176,7 +176,7 @@ impl Watched {
         self.parts.write().sagas_url = Some(url);
     }
 
-    /// All parts are registered; see [`ConsoleOptions::awaits_start`](crate::ConsoleOptions::awaits_start).
+    /// All parts are registered; see [`ConsoleConfig::awaits_start`](crate::ConsoleConfig::awaits_start).
     pub fn started(&self) {
         self.parts.write().is_starting = false;
     }

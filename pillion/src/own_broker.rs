@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use pillion_broker::{BrokerConfig, ListenerConfig, RunningBroker, SecurityProtocol};
 use pillion_cdc::ConnectorConfig;
-use pillion_client::{Client, ClientConfig, ClientOptions, SaslMechanism, SecurityConfig};
+use pillion_client::{Client, ClientConfig, SaslMechanism, SecurityConfig};
 use pillion_console::Cluster;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,11 +68,9 @@ pub(crate) fn private(config: &BrokerConfig) -> BrokerConfig {
 /// The id of the cluster that a connector publishes to; `None` if that does not respond.
 pub(crate) async fn cluster_id_of(connector: &ConnectorConfig) -> Option<String> {
     let (bootstrap_servers, security) = (connector.bootstrap_servers.clone(), connector.security.clone());
-    let config = ClientConfig { bootstrap_servers, security, ..ClientConfig::default() };
-    let mut options = ClientOptions::default();
-    options.fail_if_unreachable = true;
+    let config = ClientConfig { bootstrap_servers, security, fail_if_unreachable: true, ..ClientConfig::default() };
     let lookup = async {
-        let client = Client::connect_with(config, options).await.ok()?;
+        let client = Client::connect(config).await.ok()?;
         let cluster = client.admin().describe_cluster().await;
         client.shutdown().await;
         Some(cluster.ok()?.cluster_id)

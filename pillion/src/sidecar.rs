@@ -88,15 +88,15 @@ impl Starting {
         if let (Some(broker), Some(_)) = (&mut configuration.broker, &configuration.backup.destination) {
             reserve_memory(broker, pillion_backup::MEMORY_BYTES);
         }
-        let mut options = std::mem::take(&mut configuration.console_options);
-        options.check_certificate()?;
-        options.login = Some(has_login);
-        options.awaits_start = true;
-        options.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
-        if let Some(budget) = options.memory_budget {
+        let config = &mut configuration.console;
+        config.check_certificate()?;
+        config.login = Some(has_login);
+        config.awaits_start = true;
+        config.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
+        if let Some(budget) = config.memory_budget {
             crate::allocator::fit_to(budget);
         }
-        let console = Console::start_with(&configuration.console, &options).await?;
+        let console = Console::start(config).await?;
         let watched = console.as_ref().map(Console::watched).cloned().unwrap_or_default();
         let connectors = configuration.connectors.iter().map(|it| StartCondition::of_connector(it.name(), &it.config));
         let subscriptions = configuration.subscriptions.iter().map(|it| StartCondition::of_subscription(&it.config));
@@ -356,7 +356,7 @@ fn introduce_peers(connectors: &[Connector]) {
 /// # Errors
 /// When `ui.login=true`, but nothing could check a password.
 pub(crate) fn has_login(configuration: &Configuration) -> Result<bool> {
-    let wanted = configuration.console_options.login;
+    let wanted = configuration.console.login;
     let Some(broker) = &configuration.broker else {
         let first = configuration.connectors.first().map(|it| &it.config);
         let first = first.map(|it| &it.security).or(configuration.subscriptions.first().map(|it| &it.config.security));

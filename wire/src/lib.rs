@@ -9,7 +9,6 @@ extern crate self as pillion_wire;
 pub mod codec;
 mod error_code;
 pub mod frame;
-pub mod internal;
 pub mod messages;
 pub mod records;
 

@@ -109,10 +109,7 @@ macro_rules! api {
 /// Every API this broker answers, by key.
 pub(crate) static APIS: &[Api] = &[
     // Versions 0 to 2 are advertised and refused: older librdkafka turns compression off otherwise (KAFKA-18659).
-    Api {
-        handle: |mut call| call.decode().map(|request| handlers::produce::handle_extended(call, request)),
-        ..api!(ProduceRequest, Partitions, handlers::produce::handle, advertised from 0)
-    },
+    api!(ProduceRequest, Partitions, handlers::produce::handle, advertised from 0),
     api!(FetchRequest, Partitions, handlers::fetch::handle),
     api!(ListOffsetsRequest, Partitions, handlers::list_offsets::handle),
     api!(MetadataRequest, Mixed, handlers::metadata::handle),

@@ -33,4 +33,4 @@ pub(crate) const FEATURES: &[Feature] = &[
 
 /// Only pillion's connectors are shown this feature, so that Kafka's tools list what they list for Kafka.
 pub(crate) const CONDITIONAL_COMMIT: Feature =
-    Feature { name: pillion_wire::internal::CONDITIONAL_COMMIT_FEATURE, min: 0, max: 1, finalized: 1 };
+    Feature { name: pillion_wire::messages::produce::CONDITIONAL_COMMIT_FEATURE, min: 0, max: 1, finalized: 1 };

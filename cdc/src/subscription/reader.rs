@@ -142,10 +142,10 @@ impl Reader {
 }
 
 fn limits(record_bytes: usize, decoder_bytes: usize) -> ConsumerLimits {
-    let mut limits = ConsumerLimits::default();
-    limits.poll_bytes = batch_bytes();
-    limits.field_bytes = record_bytes;
-    limits.decoder_bytes = decoder_bytes;
-    limits.headers = Some(record_bytes / HEADER_OVERHEAD_BYTES);
-    limits
+    ConsumerLimits {
+        poll_bytes: batch_bytes(),
+        field_bytes: record_bytes,
+        decoder_bytes,
+        headers: Some(record_bytes / HEADER_OVERHEAD_BYTES),
+    }
 }

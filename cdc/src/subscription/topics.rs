@@ -22,11 +22,10 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
         client_id: config.group(),
         security: config.security.clone(),
         request_timeout: REQUEST_TIMEOUT,
+        reads_whole_log: true,
         ..ClientConfig::default()
     };
-    let mut options = pillion_client::ClientOptions::default();
-    options.reads_whole_log = true;
-    Ok(Client::connect_with(config, options).await?)
+    Ok(Client::connect(config).await?)
 }
 
 /// The report of deleted topics, with one command that fixes all of them.

@@ -24,7 +24,7 @@ impl Connector {
             return Ok(());
         }
         let address = &*connection.address;
-        let action = if self.options.stop_on_cluster_change {
+        let action = if self.config.stop_on_cluster_change {
             "closing all connections"
         } else {
             "continuing with the new cluster"
@@ -32,7 +32,7 @@ impl Connector {
         if !self.cancelled.is_cancelled() {
             tracing::warn!("{address} now belongs to another Kafka cluster (id {id}, was {expected}); {action}");
         }
-        if self.options.stop_on_cluster_change {
+        if self.config.stop_on_cluster_change {
             self.cancelled.cancel();
             return Err(ConnectionError::Closed { address: address.to_owned() });
         }
@@ -43,7 +43,7 @@ impl Connector {
     /// Asks a new connection for its cluster id, if a change must stop the client before anything is written.
     pub(super) async fn verify_cluster(&self, connection: &Connection) -> Result<(), ConnectionError> {
         let is_known = self.cluster_id.0.lock().unwrap_or_else(PoisonError::into_inner).is_some();
-        if !(self.options.stop_on_cluster_change && is_known) {
+        if !(self.config.stop_on_cluster_change && is_known) {
             return Ok(());
         }
         let request =

@@ -60,7 +60,7 @@ pub(crate) struct Connection {
     transport: Transport,
     versions: OnceLock<ApiVersions>,
     next_correlation_id: AtomicI32,
-    /// The size to which responses are truncated, or 0 if the options decide.
+    /// The size to which responses are truncated, or 0 if the client's settings decide.
     response_bytes_max: AtomicUsize,
     state: Mutex<State>,
     /// Wakes the task when there is output left over or the connection is to end.

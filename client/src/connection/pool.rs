@@ -18,8 +18,8 @@ use super::throttling::Throttling;
 use super::transport::Transport;
 use super::{Connection, ConnectionError, addresses, authentication, handshake, reauthentication, task};
 use crate::backoff::Backoff;
+use crate::client::ClientConfig;
 use crate::metadata::Broker;
-use crate::options::ClientOptions;
 use crate::security::Security;
 
 /// A broker that does not accept within this time is tried again later, however long a request may take.
@@ -32,7 +32,7 @@ pub(crate) struct Connector {
     pub(crate) security: Arc<Security>,
     pub(crate) request_timeout: Duration,
     pub(crate) backoff: Backoff,
-    pub(crate) options: ClientOptions,
+    pub(crate) config: Arc<ClientConfig>,
     pub(crate) throttling: Arc<Throttling>,
     pub(crate) cluster_id: Arc<ClusterId>,
     pub(crate) tasks: TaskTracker,
@@ -104,9 +104,9 @@ impl Connector {
         let client_id = self.client_id.clone();
         let connection = Connection::new(address, client_id, security.protocol, self.request_timeout, transport);
         let connection = Arc::new(connection);
-        self.tasks.spawn(task::run(connection.clone(), self.options.clone(), self.cancelled.clone()));
+        self.tasks.spawn(task::run(connection.clone(), Arc::clone(&self.config), self.cancelled.clone()));
         let close_unless_ready = CloseOnDrop::new(connection.clone());
-        let versions = handshake::negotiate(&connection, self.options.reads_whole_log).await?;
+        let versions = handshake::negotiate(&connection, self.config.reads_whole_log).await?;
         // Nothing else sets it, so it is unset.
         let _ = connection.versions.set(versions);
         Ok((connection, close_unless_ready))

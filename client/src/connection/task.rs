@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::frames::Frames;
 use super::{Connection, ConnectionError};
-use crate::options::ClientOptions;
+use crate::client::ClientConfig;
 
 /// Deadlines are looked at this many times a request timeout, rather than with a timer a request.
 const TICKS_A_TIMEOUT: u32 = 6;
@@ -22,8 +22,8 @@ const TICKS_A_TIMEOUT: u32 = 6;
 const READS_MAX: usize = 32;
 
 /// Serves `connection` until it ends.
-pub(super) async fn run(connection: Arc<Connection>, options: ClientOptions, cancelled: CancellationToken) {
-    let (mut frames, max_idle) = (Frames::truncating(options.max_response_size), options.connections_max_idle);
+pub(super) async fn run(connection: Arc<Connection>, config: Arc<ClientConfig>, cancelled: CancellationToken) {
+    let (mut frames, max_idle) = (Frames::truncating(config.max_response_size), config.connections_max_idle);
     let shortest_timeout = connection.request_timeout.min(max_idle.unwrap_or(Duration::MAX));
     let tick = (shortest_timeout / TICKS_A_TIMEOUT).max(Duration::from_millis(10));
     let mut ticks = interval(tick);

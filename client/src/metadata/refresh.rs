@@ -45,7 +45,7 @@ impl Refresher {
             config.bootstrap_servers.iter().map(|server| check_address(server)).collect::<Result<_, _>>()?;
         let metadata = Arc::new(Metadata::new(Cluster::default()));
         let refresher = Self { metadata, pool, connector, bootstrap_servers, max_age: config.metadata_max_age };
-        let (mut last, fails_at_once) = (None, refresher.connector.options.fail_if_unreachable);
+        let (mut last, fails_at_once) = (None, refresher.connector.config.fail_if_unreachable);
         let search = async {
             let (mut failures, began) = (0, Instant::now());
             loop {

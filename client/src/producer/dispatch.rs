@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
 use pillion_wire::messages::ProduceRequest;
+use pillion_wire::messages::produce::CONDITIONAL_COMMIT_FEATURE;
 use tokio::sync::{Notify, Semaphore};
 use tokio_util::task::TaskTracker;
 
@@ -102,7 +102,7 @@ impl Dispatch {
 
     /// Notes that a topic is in use.
     pub(super) fn track(&self, topic: &str) {
-        self.client.metadata.track(topic, !self.client.connector.options.keeps_topics);
+        self.client.metadata.track(topic, !self.client.connector.config.keeps_topics);
     }
 
     /// Sends what can be sent, unless another thread is at it; wakes the task when it has something to see to.
@@ -208,13 +208,13 @@ impl Dispatch {
                 }
                 let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
                 let message = request::build(self.transactional_id.clone(), self.acks.code(), timeout_ms, encoded);
-                self.submit(&connection, &ExtendedProduceRequest::new(message, commits), sent, timeout);
+                self.submit(&connection, &ProduceRequest { commits, ..message }, sent, timeout);
             }
             Err(error) => self.lost(sent, &error),
         }
     }
 
-    fn submit(&self, connection: &Arc<Connection>, message: &ExtendedProduceRequest, sent: Sent, timeout: Duration) {
+    fn submit(&self, connection: &Arc<Connection>, message: &ProduceRequest, sent: Sent, timeout: Duration) {
         let version = sent.version;
         let (this, answering) = (self.this.clone(), Arc::downgrade(connection));
         let acks = self.acks;

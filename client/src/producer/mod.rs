@@ -73,7 +73,7 @@ impl Producer {
         let idempotent = config.acks == Acks::All;
         // A transactional producer's identity comes from its coordinator.
         let wants_identity = idempotent && transactional_id.is_none();
-        let max_request_size = client.connector.options.max_request_size;
+        let max_request_size = client.connector.config.max_request_size;
         let request_size = RequestSize::new(max_request_size, &client.config.client_id, transactional_id.as_deref());
         let accumulator = Accumulator::new(Settings {
             batch_size: config.batch_size.min(request_size.batch_bytes_max()),
@@ -85,7 +85,7 @@ impl Producer {
             compression: config.compression,
             idempotent,
             keeps_partitions: config.keeps_partitions,
-            keeps_topics: client.connector.options.keeps_topics,
+            keeps_topics: client.connector.config.keeps_topics,
             backoff: client.connector.backoff,
             random: rand::random,
         });

@@ -59,7 +59,7 @@ pub(super) fn build(
         let records = Some(Records::Bytes(batch));
         topic_data[place].partition_data.push(PartitionProduceData { index: target.partition, records });
     }
-    ProduceRequest { transactional_id, acks, timeout_ms, topic_data }
+    ProduceRequest { transactional_id, acks, timeout_ms, topic_data, commits: false }
 }
 
 /// What came of each target's batch, in their order. A batch the broker left out counts as lost.

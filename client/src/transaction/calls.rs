@@ -197,7 +197,7 @@ impl Calls {
                     let is_deleted = code == ErrorCode::UnknownTopicOrPartition && failures >= UNKNOWN_TOPIC_RETRIES;
                     match verdict {
                         Verdict::Done => return Ok((response, protocol)),
-                        _ if is_deleted && self.client.connector.options.keeps_topics => {
+                        _ if is_deleted && self.client.connector.config.keeps_topics => {
                             return Err(CallError::Refused { api: R::API, code, verdict: Verdict::Abortable });
                         }
                         Verdict::Concurrent => collisions += 1,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use pillion_client::{Client, ClientConfig, ClientOptions};
+use pillion_client::{Client, ClientConfig};
 use tokio::sync::Mutex;
 
 use super::error::ApiError;
@@ -121,11 +121,10 @@ impl ClusterClient {
             client_id: "pillion-console".to_owned(),
             security: cluster.security,
             request_timeout: REQUEST_TIMEOUT,
+            max_response_size: Some(self.response_bytes_max),
             ..ClientConfig::default()
         };
-        let mut options = ClientOptions::default();
-        options.max_response_size = Some(self.response_bytes_max);
-        let client = Client::connect_with(config, options).await.map_err(|error| ApiError::upstream(&error))?;
+        let client = Client::connect(config).await.map_err(|error| ApiError::upstream(&error))?;
         *kept = Some(client.clone());
         Ok(client)
     }

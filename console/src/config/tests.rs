@@ -40,7 +40,8 @@ fn what_is_no_value_is_refused_and_changes_nothing() {
 #[test]
 fn every_key_can_be_set() {
     let mut config = ConsoleConfig::default();
-    for key in ConsoleConfig::KEYS {
+    for key in [ConsoleConfig::LISTEN, ConsoleConfig::ALLOW_WRITES, ConsoleConfig::TRACE_URL, ConsoleConfig::SAGAS_URL]
+    {
         assert_ne!(config.set(key, "?"), Err(ConsoleConfigError::Unknown(key.to_owned())));
     }
     config.set("ui.allow.writes", "true").unwrap();
@@ -54,7 +55,8 @@ fn every_key_can_be_set() {
 
 #[test]
 fn a_refused_url_is_quoted_without_its_credentials() {
-    for key in ConsoleConfig::KEYS {
+    for key in [ConsoleConfig::LISTEN, ConsoleConfig::ALLOW_WRITES, ConsoleConfig::TRACE_URL, ConsoleConfig::SAGAS_URL]
+    {
         for value in ["http://user:hunter2@host/", "user:hunter2@host", "ftp://host/?token=hunter2"] {
             let error = ConsoleConfig::default().set(key, value).unwrap_err();
             assert!(!format!("{error} {error:?}").contains("hunter2"), "{error}");

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use pillion_broker::internal::DeniedTopics;
 use pillion_client::{
     AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Client, ClientConfig, ClientError,
-    ClientOptions, ErrorCode, SecurityConfig,
+    ErrorCode, SecurityConfig,
 };
 use pillion_trace_context::{causes, redact};
 use ring::hmac;
@@ -182,11 +182,11 @@ async fn connect(bootstrap_servers: Vec<String>, security: SecurityConfig) -> Re
         client_id,
         security,
         request_timeout: TIMEOUT / 2,
+        fail_if_unreachable: true,
+        max_response_size: Some(RESPONSE_BYTES_MAX),
         ..ClientConfig::default()
     };
-    let mut options = ClientOptions::default();
-    (options.fail_if_unreachable, options.max_response_size) = (true, Some(RESPONSE_BYTES_MAX));
-    Client::connect_with(config, options).await
+    Client::connect(config).await
 }
 
 pub(super) fn unavailable(cause: &str) -> LoginError {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pillion_console::{Console, ConsoleConfig, ConsoleOptions};
+use pillion_console::{Console, ConsoleConfig};
 use serde_json::{Value, json};
 
 use crate::scene::{Scene, connector, get};
@@ -127,10 +127,10 @@ async fn a_connectors_password_is_nowhere() {
 
 #[tokio::test]
 async fn a_process_is_not_ready_before_its_connectors_are_registered() {
-    let (mut config, mut options) = (ConsoleConfig::default(), ConsoleOptions::default());
+    let mut config = ConsoleConfig::default();
     config.set("ui.listen", "127.0.0.1:0").unwrap();
-    options.awaits_start = true;
-    let console = Console::start_with(&config, &options).await.unwrap().unwrap();
+    config.awaits_start = true;
+    let console = Console::start(&config).await.unwrap().unwrap();
     for path in ["/readyz", "/readyz?part=connectors", "/readyz?part=outbox", "/readyz?part=broker"] {
         assert_eq!(get(&console, path).await.status, 503, "{path}");
     }

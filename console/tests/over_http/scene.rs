@@ -11,7 +11,7 @@ use pillion_client::{
     SecurityConfig,
 };
 use pillion_console::internal::{Backups, show_backups, subscription_started};
-use pillion_console::{Cluster, Console, ConsoleConfig, ConsoleOptions, WatchedConnector};
+use pillion_console::{Cluster, Console, ConsoleConfig, WatchedConnector};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -140,11 +140,10 @@ impl Scene {
 /// A console on a free port that looks at nothing yet.
 pub(crate) async fn console(settings: &[(&str, &str)]) -> Console {
     let mut config = ConsoleConfig::default();
-    let mut options = ConsoleOptions::default();
     for (key, value) in [("ui.listen", "127.0.0.1:0")].iter().chain(settings) {
-        if ConsoleOptions::KEYS.contains(key) { options.set(key, value) } else { config.set(key, value) }.unwrap();
+        config.set(key, value).unwrap();
     }
-    Console::start_with(&config, &options).await.unwrap().unwrap()
+    Console::start(&config).await.unwrap().unwrap()
 }
 
 /// Adds the subscription `shop`, which does nothing.

@@ -8,7 +8,7 @@ use pillion_client::{
     Acl, AclOperation, AclPatternType, AclResource, AclResourceType, Client, ClientConfig, CommittedOffset,
     GroupMetadata, NewTopic, ProducerConfig, ProducerRecord, SaslMechanism, SecurityConfig,
 };
-use pillion_console::{Cluster, Console, ConsoleConfig, ConsoleOptions};
+use pillion_console::{Cluster, Console, ConsoleConfig};
 use tempfile::TempDir;
 
 use crate::scene::{self, Answer, PATIENCE, connector};
@@ -98,12 +98,12 @@ fn plain(username: &str, password: &str) -> SecurityConfig {
 }
 
 async fn console(settings: &[(&str, &str)]) -> Console {
-    let (mut config, mut options) = (ConsoleConfig::default(), ConsoleOptions::default());
+    let mut config = ConsoleConfig::default();
     let defaults = [("ui.listen", "127.0.0.1:0"), ("ui.login", "true"), ("ui.allow.writes", "true")];
     for (key, value) in defaults.iter().chain(settings) {
-        if ConsoleOptions::KEYS.contains(key) { options.set(key, value) } else { config.set(key, value) }.unwrap();
+        config.set(key, value).unwrap();
     }
-    Console::start_with(&config, &options).await.unwrap().unwrap()
+    Console::start(&config).await.unwrap().unwrap()
 }
 
 /// The header line of Basic authentication.

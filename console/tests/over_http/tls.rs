@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pillion_client::SecurityConfig;
-use pillion_console::{Console, ConsoleOptions};
+use pillion_console::{Console, ConsoleConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -61,8 +61,8 @@ async fn only_health_checks_work_without_tls_and_a_new_certificate_is_picked_up(
 
 #[test]
 fn a_key_without_a_certificate_is_refused_and_its_password_is_not_shown() {
-    let mut options = ConsoleOptions::default();
-    options.set("ui.ssl.key.password", "hunter2").unwrap();
-    assert!(options.check_certificate().unwrap_err().to_string().contains("ui.ssl.certificate.location"));
-    assert!(!format!("{options:?}").contains("hunter2"));
+    let mut config = ConsoleConfig::default();
+    config.set("ui.ssl.key.password", "hunter2").unwrap();
+    assert!(config.check_certificate().unwrap_err().to_string().contains("ui.ssl.certificate.location"));
+    assert!(!format!("{config:?}").contains("hunter2"));
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
-use pillion_client::{Client, ClientConfig, ClientError, ClientOptions, ConnectionError};
+use pillion_client::{Client, ClientConfig, ClientError, ConnectionError};
 
 use super::duration;
 use super::security::profiles::{Profile, Profiles};
@@ -116,9 +116,7 @@ impl Cluster {
 
     /// Connects, for a caller that handles the error.
     pub(super) async fn try_connect(&self) -> Result<Client, ClientError> {
-        let mut options = ClientOptions::default();
-        options.fail_if_unreachable = !self.retries;
-        Client::connect_with(self.config.clone(), options).await
+        Client::connect(ClientConfig { fail_if_unreachable: !self.retries, ..self.config.clone() }).await
     }
 
     /// Puts the cause of a failed connection first, and adds the fix.

@@ -6,7 +6,7 @@ use pillion_backup::{BackupConfig, Destination, backup_settings};
 use pillion_broker::BrokerConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{NewTopic, SecurityConfig};
-use pillion_console::{ConsoleConfig, ConsoleOptions};
+use pillion_console::ConsoleConfig;
 use pillion_trace_context::telemetry;
 
 use super::connectors::{self, Connector};
@@ -50,8 +50,6 @@ pub(crate) struct Configuration {
     pub(crate) subscriptions: Vec<Subscription>,
     /// Metrics, health and the page.
     pub(crate) console: ConsoleConfig,
-    /// The console's further settings.
-    pub(crate) console_options: ConsoleOptions,
     /// `log.level`, if it was given.
     pub(crate) log_level: Option<String>,
     /// `sidecar.ordinal`, if it was given.
@@ -111,7 +109,7 @@ impl Configuration {
                 pillion_cdc::internal::declare_topic(&mut connector.config, &topic.name, topic.partitions);
             }
         }
-        let (console, console_options) = reader.console();
+        let console = reader.console();
         let log_level = reader.log_level();
         let sidecar_ordinal = reader.sidecar_ordinal();
         let problems: Vec<_> = reader.problems.iter().map(|problem| secrets.message(problem)).collect();
@@ -126,7 +124,6 @@ impl Configuration {
             connectors,
             subscriptions,
             console,
-            console_options,
             log_level,
             sidecar_ordinal,
             initial_topics,
@@ -248,17 +245,15 @@ impl Reader {
         config
     }
 
-    fn console(&mut self) -> (ConsoleConfig, ConsoleOptions) {
-        let (mut config, mut options) = (ConsoleConfig::default(), ConsoleOptions::default());
-        for key in ConsoleConfig::KEYS.into_iter().chain(ConsoleOptions::KEYS.iter().copied()) {
+    fn console(&mut self) -> ConsoleConfig {
+        let mut config = ConsoleConfig::default();
+        for key in pillion_console::console_settings().map(|row| row.name) {
             let Some(setting) = self.settings.get(key) else { continue };
-            let is_option = ConsoleOptions::KEYS.contains(&key);
-            let set = if is_option { options.set(key, &setting.value) } else { config.set(key, &setting.value) };
-            if let Err(error) = set {
+            if let Err(error) = config.set(key, &setting.value) {
                 self.problems.push(format!("{key} ({}): {error}", setting.origin));
             }
         }
-        (config, options)
+        config
     }
 
     fn log_level(&mut self) -> Option<String> {

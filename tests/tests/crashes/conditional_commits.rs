@@ -3,8 +3,8 @@
 use anyhow::Result;
 use pillion_client::internal::send_last;
 use pillion_client::{
-    Client, ClientConfig, ClientOptions, ProducerConfig, ProducerRecord, TransactionError, TransactionOutcome,
-    TransactionalConfig, TransactionalProducer,
+    Client, ClientConfig, ProducerConfig, ProducerRecord, TransactionError, TransactionOutcome, TransactionalConfig,
+    TransactionalProducer,
 };
 use pillion_tests::cluster::{Cluster, Kind};
 use pillion_tests::proxy::{Fault, PRODUCE};
@@ -29,11 +29,12 @@ async fn commit(producer: &TransactionalProducer, sizes: &[usize]) -> Result<Tra
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_response_leaves_the_outcome_unknown_only_if_the_broker_has_committed() -> Result<()> {
     let broker = Cluster::start(&Kind::Pillion).await?;
-    let mut options = ClientOptions::default();
-    options.reads_whole_log = true;
-    let config =
-        ClientConfig { bootstrap_servers: vec![broker.proxy.address().to_string()], ..ClientConfig::default() };
-    let client = Client::connect_with(config, options).await?;
+    let config = ClientConfig {
+        bootstrap_servers: vec![broker.proxy.address().to_string()],
+        reads_whole_log: true,
+        ..ClientConfig::default()
+    };
+    let client = Client::connect(config).await?;
     let producer = ProducerConfig { batch_size: BATCH_BYTES, ..ProducerConfig::default() };
     let producer =
         client.transactional_producer(TransactionalConfig { producer, ..TransactionalConfig::new("id") }).await?;

@@ -11,6 +11,9 @@ use uuid::Uuid;
 
 use crate::{Message, Records};
 
+/// The finalized feature with which a broker announces that it reads [`ProduceRequest::commits`].
+pub const CONDITIONAL_COMMIT_FEATURE: &str = "pillion.conditional.commit";
+
 /// Record batches to append, grouped by topic and partition.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(key = 0, name = "Produce", versions = "3-13", flexible = "9+", response = "ProduceResponse")]
@@ -24,6 +27,10 @@ pub struct ProduceRequest {
     pub timeout_ms: i32,
     /// The batches, by topic.
     pub topic_data: Vec<TopicProduceData>,
+    /// Pillion's extension: whether the request holds a whole transaction, which the broker may commit without waiting for
+    /// EndTxn. The producer still sends EndTxn, whose response has the outcome and the next epoch.
+    #[field(versions = "12+", tag = 28780, ignorable)]
+    pub commits: bool,
 }
 
 /// One topic's share of a produce request.

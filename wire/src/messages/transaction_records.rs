@@ -8,6 +8,8 @@
 //! The int16 is not part of the structs' encoding. Version 1 is flexible, so that later fields come as tags older
 //! brokers skip (KIP-915).
 
+use uuid::Uuid;
+
 use crate::Message;
 
 /// Key of a transactional producer.
@@ -49,6 +51,43 @@ pub struct TransactionLogValue {
     /// Version of transactions the client speaks: 2 from KIP-890 on.
     #[field(versions = "1+", tag = 2, ignorable)]
     pub client_transaction_version: i16,
+    /// Pillion's extension, which Kafka skips (KIP-915): the condition of a decision.
+    #[field(versions = "1+", tag = 28780)]
+    pub condition: StoredCondition,
+    /// Pillion's extension: the markers of an earlier commit that may not be durable.
+    #[field(versions = "1+", tag = 28781)]
+    pub unsynced: StoredMarkers,
+}
+
+/// The condition of a decision. A record without one has no batches.
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct StoredCondition {
+    /// The leader epoch in which the batches were appended.
+    pub leader_epoch: i32,
+    /// The batches that must be durable.
+    pub batches: Vec<StoredBatch>,
+}
+
+/// The position of a batch.
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct StoredBatch {
+    /// The topic's id.
+    pub topic_id: Uuid,
+    /// The partition's number.
+    pub partition: i32,
+    /// The offset of the batch's last record.
+    pub last_offset: i64,
+}
+
+/// The markers of an unsynced commit. A record without one has no partitions.
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct StoredMarkers {
+    /// The producer id in the markers.
+    pub producer_id: i64,
+    /// The producer epoch in the markers.
+    pub producer_epoch: i16,
+    /// The partitions that have them.
+    pub partitions: Vec<PartitionsSchema>,
 }
 
 /// Partitions of one topic.

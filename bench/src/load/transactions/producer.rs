@@ -134,6 +134,7 @@ impl Producer {
             acks: -1,
             timeout_ms: 30_000,
             topic_data: vec![topic],
+            commits: false,
         };
         let version = self.work.protocol.produce_version();
         let answer = coordinator::ask(&mut self.connection, &request, version, |response| {

@@ -117,7 +117,10 @@ impl ProduceParser {
         let (acks, timeout_ms) = (reader.get_i16()?, reader.get_i32()?);
         self.topics = self.count(reader)?;
         self.version = Some(version);
-        Ok(Item::Start(header, ProduceRequest { transactional_id, acks, timeout_ms, topic_data: Vec::new() }))
+        Ok(Item::Start(
+            header,
+            ProduceRequest { transactional_id, acks, timeout_ms, topic_data: Vec::new(), commits: false },
+        ))
     }
 
     /// Reads the length of an array.

@@ -14,7 +14,6 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use pillion_wire::internal::ExtendedProduceRequest;
 use pillion_wire::messages::produce::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
     TopicProduceResponse,
@@ -70,22 +69,17 @@ enum Way {
     Unpacking,
 }
 
-/// Handles a request that leaves the end of its transaction, if it has one, to EndTxn.
-pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
-    begin(call, request, false)
-}
-
 /// Handles a request that may also commit its transaction. The first such request changes the data directory's format.
-pub(crate) fn handle_extended(call: Call, request: ExtendedProduceRequest) -> Flow {
+pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
     let commits = request.commits && call.broker.supports_conditional_commits();
     if !commits || call.broker.are_conditional_commits_enabled() {
-        return begin(call, request.into_standard(), commits);
+        return begin(call, request, commits);
     }
     waiting(async move {
         let broker = Arc::clone(&call.broker);
         off_the_loop(move || broker.enable_conditional_commits()).await;
         let commits = call.broker.are_conditional_commits_enabled();
-        if let Flow::Wait(rest) = begin(call, request.into_standard(), commits) {
+        if let Flow::Wait(rest) = begin(call, request, commits) {
             rest.await;
         }
     })

@@ -2,15 +2,13 @@
 //!
 //! Written: value version 1, as Kafka does from transaction.version 1 on.
 
-mod stored;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use pillion_wire::codec::{decode_versioned, encode_versioned};
-use pillion_wire::messages::TransactionLogKey;
-use pillion_wire::messages::transaction_records::PartitionsSchema;
+use pillion_wire::messages::transaction_records::{PartitionsSchema, StoredBatch, StoredCondition, StoredMarkers};
+use pillion_wire::messages::{TransactionLogKey, TransactionLogValue};
 use pillion_wire::records::Record;
 use pillion_wire::{DecodeError, EncodeError};
 use thiserror::Error;
@@ -19,7 +17,6 @@ use super::condition::{BatchPosition, Condition};
 use super::event::{ProducerIdentity, TopicPartition};
 use super::state::TransactionState;
 use super::unsynced::CommitMarkers;
-use stored::{StoredBatch, StoredCondition, StoredMarkers, StoredValue};
 
 const KEY_VERSION: i16 = 0;
 const VALUE_VERSION: i16 = 1;
@@ -111,17 +108,18 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<TransactionRe
         return Err(CodecError::Kind(kind));
     }
     let (_, key) = decode_versioned::<TransactionLogKey>(key)?;
-    let value = value.map(|value| from_wire(decode_versioned::<StoredValue>(value)?.1)).transpose()?;
+    let value = value.map(|value| from_wire(decode_versioned::<TransactionLogValue>(value)?.1)).transpose()?;
     Ok(TransactionRecord { transactional_id: key.transactional_id.into(), value })
 }
 
-fn to_wire(value: &TransactionValue) -> StoredValue {
+fn to_wire(value: &TransactionValue) -> TransactionLogValue {
     let partitions = by_topic(&value.partitions);
-    StoredValue {
+    TransactionLogValue {
         producer_id: value.producer_id,
         previous_producer_id: value.previous_producer_id,
         next_producer_id: value.next_producer_id,
         producer_epoch: value.epoch,
+        next_producer_epoch: NONE.into(),
         transaction_timeout_ms: value.timeout_ms,
         transaction_status: value.state.number(),
         // Kafka leaves it out for an id that has begun nothing.
@@ -134,7 +132,7 @@ fn to_wire(value: &TransactionValue) -> StoredValue {
     }
 }
 
-fn from_wire(value: StoredValue) -> Result<TransactionValue, CodecError> {
+fn from_wire(value: TransactionLogValue) -> Result<TransactionValue, CodecError> {
     let number = value.transaction_status;
     Ok(TransactionValue {
         producer_id: value.producer_id,

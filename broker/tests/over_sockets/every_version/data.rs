@@ -50,7 +50,13 @@ fn produce(world: &mut World) {
                     topic_id,
                     partition_data: PARTITIONS.map(partition).to_vec(),
                 });
-                ProduceRequest { acks, timeout_ms: 1_000, topic_data: topic_data.to_vec(), transactional_id: None }
+                ProduceRequest {
+                    acks,
+                    timeout_ms: 1_000,
+                    topic_data: topic_data.to_vec(),
+                    transactional_id: None,
+                    commits: false,
+                }
             };
             world.ask(request, |version, answer| {
                 let answered = |topic: usize| answer.responses[topic].partition_responses.iter();

@@ -50,7 +50,7 @@ pub(crate) fn produce_request(topic: &str, partition: i32, records: impl Into<Op
     let records: Option<Bytes> = records.into();
     let data = PartitionProduceData { index: partition, records: records.map(Records::Bytes) };
     let topic = TopicProduceData { name: topic.to_owned(), partition_data: vec![data], ..TopicProduceData::default() };
-    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], transactional_id: None }
+    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], transactional_id: None, commits: false }
 }
 
 /// Produces one batch and waits until it is durable.

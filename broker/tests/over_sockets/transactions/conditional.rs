@@ -6,9 +6,9 @@ use pillion_broker::Disk;
 use pillion_broker::internal::backup::CutError;
 use pillion_broker::internal::losses::{self, Loss};
 use pillion_wire::ErrorCode;
-use pillion_wire::internal::{CONDITIONAL_COMMIT_FEATURE, ExtendedProduceRequest};
 use pillion_wire::messages::offset_fetch::OffsetFetchRequestTopic;
-use pillion_wire::messages::{ApiVersionsRequest, ListOffsetsRequest, OffsetFetchRequest};
+use pillion_wire::messages::produce::CONDITIONAL_COMMIT_FEATURE;
+use pillion_wire::messages::{ApiVersionsRequest, ListOffsetsRequest, OffsetFetchRequest, ProduceRequest};
 
 use super::machine::{Machine, batch_now, first_error, produce_all, transactional};
 use super::producer::{ID, Identity, end, find_coordinator, init, list_committed, read_committed};
@@ -33,9 +33,9 @@ fn begin(settings: &[(&'static str, &'static str)]) -> (Machine, Client, Identit
     (machine, client, producer)
 }
 
-fn whole(producer: Identity, topics: &[&str]) -> ExtendedProduceRequest {
+fn whole(producer: Identity, topics: &[&str]) -> ProduceRequest {
     let batches = topics.iter().map(|topic| (*topic, 0, batch_now("event", transactional(producer, 0))));
-    ExtendedProduceRequest::new(produce_all(batches), true)
+    ProduceRequest { commits: true, ..produce_all(batches) }
 }
 
 fn commit(client: &mut Client, producer: Identity, topics: &[&str]) -> Identity {
@@ -86,7 +86,7 @@ fn a_topic_that_is_deleted_before_its_sync_does_not_fail_the_commit() {
     assert_eq!(read_committed(&mut machine.client(), "a", 0), ["first"]);
     delete_topic(&mut machine.client(), "b");
     drop(held);
-    assert_eq!(first_error(&client.receive::<ExtendedProduceRequest>(12)), 0);
+    assert_eq!(first_error(&client.receive::<ProduceRequest>(12)), 0);
     end(&mut client, producer, true, 5);
     assert_eq!(read_committed(&mut client, "a", 0), ["first", "event"]);
 }

@@ -55,6 +55,7 @@ fn one_request_takes_part_with_all_its_partitions() {
         timeout_ms: 1_000,
         topic_data: topic_data.to_vec(),
         transactional_id: Some(ID.to_owned()),
+        commits: false,
     };
     let answer = client.call(&request, 12);
     let codes = answer.responses.iter().flat_map(|topic| &topic.partition_responses).map(|answer| answer.error_code);

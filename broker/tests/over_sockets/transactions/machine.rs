@@ -131,7 +131,7 @@ pub(crate) fn produce_all<'a>(batches: impl IntoIterator<Item = (&'a str, i32, B
         let data = PartitionProduceData { index, records: Some(Records::Bytes(batch)) };
         topic_data.last_mut().expect("was pushed").partition_data.push(data);
     }
-    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, transactional_id: Some(ID.to_owned()) }
+    ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, transactional_id: Some(ID.to_owned()), commits: false }
 }
 
 /// The first error code of a response, or 0.

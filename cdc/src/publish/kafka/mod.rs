@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pillion_client::{
-    Client, ClientConfig, ClientError, ClientOptions, DeliveryHandle, Header, Producer, ProducerConfig, ProducerRecord,
+    Client, ClientConfig, ClientError, DeliveryHandle, Header, Producer, ProducerConfig, ProducerRecord,
     TransactionOutcome, TransactionalConfig,
 };
 
@@ -103,17 +103,19 @@ impl KafkaCluster {
 
     /// As [`KafkaCluster::client`], for a command that a person waits for: a refused connection is not retried.
     pub(crate) async fn command_client(&self) -> Result<Client, ClientError> {
-        self.connect_client(|options| options.fail_if_unreachable = true).await
+        self.connect_client(|config| config.fail_if_unreachable = true).await
     }
 
-    async fn connect_client(&self, adjust: fn(&mut ClientOptions)) -> Result<Client, ClientError> {
-        let mut options = ClientOptions::default();
-        adjust(&mut options);
-        options.connections_max_idle = self.config.kafka.connections_max_idle;
-        options.max_request_size = self.config.kafka.max_request_size;
-        options.stop_on_cluster_change = true;
-        options.reads_whole_log = true;
-        Client::connect_with(self.client_config(), options).await
+    async fn connect_client(&self, adjust: fn(&mut ClientConfig)) -> Result<Client, ClientError> {
+        let mut config = ClientConfig {
+            connections_max_idle: self.config.kafka.connections_max_idle,
+            max_request_size: self.config.kafka.max_request_size,
+            stop_on_cluster_change: true,
+            reads_whole_log: true,
+            ..self.client_config()
+        };
+        adjust(&mut config);
+        Client::connect(config).await
     }
 
     /// Reads the progress that a connector would start from, without fencing it or changing any topic.
@@ -190,7 +192,7 @@ impl Cluster for KafkaCluster {
 
     async fn connect(&self, source: &SourceName) -> Result<KafkaPublisher, PublishError> {
         // A deleted topic then fails this publisher, and the next one creates it with its settings.
-        let client = self.connect_client(|options| options.keeps_topics = true).await.map_err(of_client)?;
+        let client = self.connect_client(|config| config.keeps_topics = true).await.map_err(of_client)?;
         let topics = Topics::new(client.admin(), &self.config, Arc::clone(&self.partition_counts));
         // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
         let producer = match self.config.delivery {

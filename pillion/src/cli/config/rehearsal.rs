@@ -32,7 +32,7 @@ pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
     let _collecting = tracing::subscriber::set_default(tracing_subscriber::registry().with(logged.clone()));
     let all = Configuration::read(layers, Parts { broker: true, connector: true }).map_err(|error| error.problems)?;
     let has_login = sidecar::has_login(&all).map_err(|error| vec![error.to_string()])?;
-    pillion_console::internal::log_start_warnings(&all.console, &all.console_options, has_login);
+    pillion_console::internal::log_start_warnings(&all.console, has_login);
     if let Some(broker) = &all.broker {
         check_connectors(&all, broker)?;
         pillion_broker::internal::log_start_warnings(broker);

@@ -36,7 +36,6 @@ pub(super) fn write_item(out: &mut impl Write, file: &Path, item: &Item) -> io::
         Item::Topic { topic_id } => writeln!(out, "  topic id {topic_id}"),
         Item::Line { text } => writeln!(out, "  {}", escaped(text)),
         Item::Finding(finding) => write_finding(out, file, finding),
-        other => writeln!(out, "  {}", escaped(&serde_json::to_string(other)?)),
     }
 }
 

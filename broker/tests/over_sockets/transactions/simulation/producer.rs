@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use pillion_wire::internal::ExtendedProduceRequest;
 use pillion_wire::messages::{EndTxnRequest, ProduceRequest};
 use pillion_wire::{ErrorCode, Request};
 use rand::Rng;
@@ -112,7 +111,7 @@ impl Producer {
 
     fn produce(&self, link: &Link<'_>, batches: &[Batch], commits: bool) -> Option<()> {
         let request = ProduceRequest { transactional_id: Some(self.id.to_owned()), ..produce_all(batches.to_vec()) };
-        let code = link.call(&ExtendedProduceRequest::new(request, commits), 12).as_ref().map(first_error);
+        let code = link.call(&ProduceRequest { commits, ..request }, 12).as_ref().map(first_error);
         trace!("{} produces {} batches with commits={commits}: {code:?}", self.id, batches.len());
         (code? == 0).then_some(())
     }
