@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use pillion_broker::internal::backup::Restore;
+use pillion_broker::backup::Restore;
 use pillion_broker::{Disk, RealDisk};
 use tokio::task::spawn_blocking;
 

@@ -1,6 +1,6 @@
 //! The errors of this crate.
 
-use pillion_broker::internal::backup::{CutError, RestoreError};
+use pillion_broker::backup::{CutError, RestoreError};
 
 /// A failed backup, verification or restore. No message contains a key.
 #[derive(Debug, thiserror::Error)]

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Range;
 
-use pillion_broker::internal::backup::CutSegment;
+use pillion_broker::backup::CutSegment;
 
 use crate::chunk::ChunkId;
 

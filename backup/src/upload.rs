@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::backup::{Cut, CutLog, CutSegment};
+use pillion_broker::backup::{Cut, CutLog, CutSegment};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, spawn_blocking};
 

@@ -1,6 +1,6 @@
 //! The broker as a running service: start, stop, background maintenance and observation.
 
-pub(crate) mod backup;
+pub mod backup;
 pub(crate) mod descriptors;
 pub(crate) mod error;
 pub(crate) mod kafka_directory;

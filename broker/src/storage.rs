@@ -6,7 +6,7 @@ pub(crate) mod discarded;
 pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod log;
-pub(crate) mod losses;
+pub mod losses;
 pub(crate) mod names;
 
 use std::error::Error;

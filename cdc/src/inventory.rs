@@ -129,7 +129,7 @@ impl Table {
 
     /// Whether the connector releases its events.
     pub fn is_released_by(&self, config: &ConnectorConfig, all: &[Table]) -> bool {
-        let Some(own) = &config.kafka.schedule.table else { return false };
+        let Some(own) = &config.schedule.table else { return false };
         let has_same_outbox = all.iter().any(|it| it.qualified() != self.qualified() && it.outbox == self.outbox);
         *own == self.qualified() || self.is_destined_for(config) && !has_same_outbox
     }

@@ -36,7 +36,7 @@ impl Objects {
                 list.push(table.clone());
                 objects.functions.extend(sending::names(table));
             }
-            objects.own_tables.extend(config.kafka.schedule.table.clone());
+            objects.own_tables.extend(config.schedule.table.clone());
             objects.publications.push(config.publication.clone());
         }
         for config in subscriptions {
@@ -134,7 +134,7 @@ END"
 /// A publication that has been used keeps its owner. Pruning cannot tell a new owner from any other change of a
 /// publication, and would keep all earlier rows until an operator had checked them.
 pub fn publication_statements(config: &ConnectorConfig) -> Vec<String> {
-    if config.source_options.mode == SourceMode::Polling || config.kafka.debezium.is_some() {
+    if config.source_options.mode == SourceMode::Polling || config.debezium.is_some() {
         return Vec::new();
     }
     let unused = format!(

@@ -5,10 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use pillion_tls::internal::{Store, Trust, Verifier};
-use pillion_tls::{Source, TrustStore};
-use pillion_trace_context::http_client;
-use pillion_trace_context::internal::TlsFailure;
+use pillion_tls::{Source, Store, Trust, TrustStore, Verifier};
+use pillion_trace_context::{TlsFailure, http_client};
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
@@ -18,6 +16,7 @@ use thiserror::Error;
 
 use crate::capture::avro::{RegistryOptions, RegistryServer};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response may repeat the schema, and a table can have 1,600 columns.
@@ -170,7 +169,7 @@ impl Registry {
 }
 
 /// Whether a connector writes Avro, and a topic has its prefix or receives one of its tables.
-pub fn writes_avro_to(config: &ConnectorConfig, topic: &str) -> bool {
+pub fn writes_avro_to(config: &Connector, topic: &str) -> bool {
     let has_prefix = topic.starts_with(&config.capture.join_topic(&[config.capture.topic_prefix(), ""]));
     config.capture.uses_avro() && (has_prefix || config.status.tables().any(|table| table.topic == topic))
 }

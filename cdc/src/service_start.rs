@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use crate::backup::{recovers, uses_slot};
 use crate::catalog::Catalog;
-use crate::config::{ConnectorConfig, SnapshotMode, schedule_table};
+use crate::config::{ConnectorConfig, SnapshotMode};
+use crate::handle::Connector;
 use crate::postgres::profile::MONITOR;
 use crate::postgres::{Control, ControlError, Lsn, TableName, ask};
 use crate::preflight::{slot_made_at, slot_state};
@@ -33,7 +34,7 @@ pub enum Verdict {
 }
 
 /// Checks for the service of a connector. `has_broker` says whether the configuration has its cluster's address yet.
-pub async fn check_connector(config: &ConnectorConfig, has_broker: bool) -> Verdict {
+pub async fn check_connector(config: &Connector, has_broker: bool) -> Verdict {
     // In these states, the connector has done its setup and holds its slot.
     if uses_slot(config) && matches!(config.status.snapshot().state, State::Streaming | State::WaitingForBroker) {
         return Verdict::Met;
@@ -60,7 +61,7 @@ async fn bounded(check: impl Future<Output = Result<Verdict, ControlError>>) -> 
     }
 }
 
-async fn check_source(config: &ConnectorConfig) -> Result<Verdict, ControlError> {
+async fn check_source(config: &Connector) -> Result<Verdict, ControlError> {
     let control = Control::connect(&config.postgres).await?;
     if config.capture.is_enabled() {
         let slot = read_slot(&control, config).await?;
@@ -72,7 +73,7 @@ async fn check_source(config: &ConnectorConfig) -> Result<Verdict, ControlError>
     // A table that pillion will not create may come from the service's own migration, which must be able to run.
     if config.auto_init && config.autocreate().is_none() && config.status.pause().is_none() {
         let outboxes = catalog.unmatched.iter().filter(|table| !table.is_pattern());
-        for table in outboxes.chain(schedule_table(config)) {
+        for table in outboxes.chain(config.schedule.table.as_ref()) {
             let verdict = check_table(&control, table).await?;
             if verdict != Verdict::Met {
                 return Ok(verdict);

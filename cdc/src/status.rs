@@ -24,12 +24,10 @@ mod table_restore;
 mod tables;
 pub(crate) mod untraced;
 
-pub use flow::{Flow, Obstacle, flow};
-pub use gap::{accepted_gap, dismiss_gap};
+pub use flow::{Flow, Obstacle};
 pub(crate) use lineage::Lineage;
 pub(crate) use schedule::Peer;
-pub use schedule::{ScheduleStatus, await_connector, schedule_status, schedule_tables};
-pub use stream::published_lsn;
+pub use schedule::ScheduleStatus;
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use table_restore::PublishedRow;
 pub use table_restore::RestoreSource;
@@ -391,26 +389,26 @@ impl Status {
     pub(crate) fn add_skipped(&self) {
         self.shared.rows_skipped.fetch_add(1, Ordering::Relaxed);
     }
-}
 
-/// The reason why the last attempt to apply `outbox.retention.ms` failed.
-pub fn prune_error(status: &Status) -> Option<String> {
-    status.shared.prune_error.lock().clone()
-}
+    /// The reason why the last attempt to apply `outbox.retention.ms` failed.
+    pub fn prune_error(&self) -> Option<String> {
+        self.shared.prune_error.lock().clone()
+    }
 
-/// An outbox table whose rows were published without a key, because it lacks the default key column.
-pub fn keyless_table(status: &Status) -> Option<String> {
-    status.progress().keyless_table()
-}
+    /// An outbox table whose rows were published without a key, because it lacks the default key column.
+    pub fn keyless_table(&self) -> Option<String> {
+        self.progress().keyless_table()
+    }
 
-/// Sets the result of [`prune_error`].
-pub fn set_prune_error(status: &Status, error: Option<String>) {
-    *status.shared.prune_error.lock() = error;
-}
+    /// Sets the result of [`prune_error`].
+    pub fn set_prune_error(&self, error: Option<String>) {
+        *self.shared.prune_error.lock() = error;
+    }
 
-/// Forgets the pause of a connector that has ended, before it is started again with the same status.
-pub fn clear_pause(status: &Status) {
-    status.set_resumed();
+    /// Forgets the pause of a connector that has ended, before it is started again with the same status.
+    pub fn clear_pause(&self) {
+        self.set_resumed();
+    }
 }
 
 fn now_ms() -> i64 {

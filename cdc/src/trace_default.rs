@@ -11,7 +11,7 @@ pub fn trace_default_statement(config: &ConnectorConfig) -> Option<String> {
     if config.tables.iter().any(|table| table.is_pattern()) {
         return None;
     }
-    let tables = config.tables.iter().chain(&config.kafka.schedule.table);
+    let tables = config.tables.iter().chain(&config.schedule.table);
     let body = block(tables, &config.router.span_context);
     Some(format!(
         "-- The trace context defaults to that of the taken event, the SQL comment or application_name.\n{}",

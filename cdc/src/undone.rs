@@ -233,7 +233,7 @@ pub async fn record_restore(
         ends.insert(topic.name, Vec::from_iter(offsets.iter().map(|end| end.offset.unwrap_or(0))));
     }
 
-    let holds_events = is_chosen_time && connectors.iter().any(|config| config.kafka.skips_undone);
+    let holds_events = is_chosen_time && connectors.iter().any(|config| config.recovery.skips_undone);
     let finding = Finding::Restore(Restore { ends, holds_events, backup_ms });
     let written = write(&client, &config.topic_creation, vec![finding]).await;
     client.shutdown().await;

@@ -243,6 +243,21 @@ impl Client {
     pub fn consumer(&self, config: ConsumerConfig) -> Consumer {
         Consumer::new(self.shared.clone(), config)
     }
+
+    /// The number of partitions by which the client's producers place a topic's keys; `None` before its first record.
+    #[must_use]
+    pub fn known_partitions(&self, topic: &str) -> Option<usize> {
+        self.shared.metadata.cluster().topic(topic).map(|topic| topic.partitions.len())
+    }
+
+    /// Updates [`known_partitions`] now.
+    ///
+    /// # Errors
+    /// No broker responds.
+    pub async fn refresh_metadata(&self) -> Result<(), ClientError> {
+        let metadata = &self.shared.metadata;
+        metadata.served(metadata.request()).await.map(drop)
+    }
 }
 
 impl Client {
@@ -304,21 +319,6 @@ impl Client {
     ) -> Result<Vec<CommittedOffset>, GroupError> {
         group::committed(&self.shared, group_id, partitions, self.shared.config.request_timeout).await
     }
-}
-
-/// The number of partitions by which the client's producers place a topic's keys; `None` before its first record.
-#[must_use]
-pub fn known_partitions(client: &Client, topic: &str) -> Option<usize> {
-    client.shared.metadata.cluster().topic(topic).map(|topic| topic.partitions.len())
-}
-
-/// Updates [`known_partitions`] now.
-///
-/// # Errors
-/// No broker responds.
-pub async fn refresh_metadata(client: &Client) -> Result<(), ClientError> {
-    let metadata = &client.shared.metadata;
-    metadata.served(metadata.request()).await.map(drop)
 }
 
 impl std::fmt::Debug for Client {

@@ -23,25 +23,22 @@ mod coordinator;
 mod counting;
 mod error;
 mod group;
-pub mod internal;
+pub mod lag;
 mod metadata;
 mod offsets;
 mod producer;
+pub mod reset;
 mod security;
 mod share;
 mod transaction;
 
 pub use admin::{
-    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResource, AclResourceType, ClientQuotas,
-    QuotaEntity, ScramMechanism, ScramUser,
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResource, AclResourceType, Admin, AdminError,
+    BrokerDescription, ClientQuotas, ClusterDescription, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource,
+    ConfigSource, DeletedRecords, GroupDescription, GroupEpochs, GroupListing, GroupMember, GroupOutcome, GroupSetting,
+    LogDirectory, NewTopic, PartitionDescription, QuotaEntity, Reconciliation, ResourceConfigs, ScramMechanism,
+    ScramUser, ShareOffset, TopicDescription, TopicListing, TopicOutcome,
 };
-pub use admin::{
-    Admin, AdminError, BrokerDescription, ClusterDescription, ConfigChange, ConfigEntry, ConfigOperation,
-    ConfigResource, ConfigSource, DeletedRecords, GroupDescription, GroupEpochs, GroupListing, GroupMember,
-    GroupOutcome, LogDirectory, NewTopic, PartitionDescription, Reconciliation, ResourceConfigs, TopicDescription,
-    TopicListing, TopicOutcome,
-};
-pub use admin::{GroupSetting, ShareOffset};
 pub use client::{Client, ClientConfig};
 pub use committed::{CommittedOffset, GroupMetadata};
 pub use connection::{AuthenticationError, ConnectionError, TlsAdvice};
@@ -54,8 +51,11 @@ pub use pillion_wire::ErrorCode;
 pub use pillion_wire::records::{Compression, RecordHeader as Header};
 pub use producer::{
     Acks, Delivered, DeliveryHandle, ProduceError, Producer, ProducerConfig, ProducerRecord, Watch, murmur2,
+    partition_of_key,
 };
-pub use security::{CertificateError, SaslMechanism, ScramError, SecurityConfig, SecurityError, SecurityProtocol};
+pub use security::{
+    CertificateError, SaslMechanism, ScramError, SecurityConfig, SecurityError, SecurityProtocol, security_settings,
+};
 pub use share::{Acknowledgement, AcquiredRecord, ShareConsumer};
 pub use transaction::{
     AbortCause, Transaction, TransactionError, TransactionErrorClass, TransactionOutcome, TransactionalConfig,

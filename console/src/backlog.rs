@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use pillion_broker::internal::{Position, log_ranges, positions};
-use pillion_broker::{BrokerObserver, GroupSnapshot};
+use pillion_broker::{BrokerObserver, GroupSnapshot, Position};
 
 /// For a group without members: the offsets in partitions where it has committed nothing, for those of its first
 /// `topics_max` topics that have any. It may block.
@@ -13,12 +12,12 @@ pub(crate) fn uncommitted(broker: &BrokerObserver, group: &GroupSnapshot, topics
     }
     let of_topic = |(topic, committed): (Arc<str>, Vec<Position>)| {
         let others = (0..)
-            .zip(log_ranges(broker, &topic))
+            .zip(broker.log_ranges(&topic))
             .filter(|(index, _)| committed.binary_search_by_key(index, |one| one.partition).is_err());
         let offsets: i64 = others.map(|(_, log)| log.end - log.start).sum();
         (offsets > 0).then_some((topic, offsets))
     };
-    positions(broker, &group.name, topics_max).into_iter().filter_map(of_topic).collect()
+    broker.positions(&group.name, topics_max).into_iter().filter_map(of_topic).collect()
 }
 
 /// The sum of [`uncommitted`].

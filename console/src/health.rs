@@ -22,7 +22,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use pillion_broker::Unready;
-use pillion_cdc::internal::subscription::SubscriptionState;
+use pillion_cdc::subscription::SubscriptionState;
 use pillion_cdc::{Lsn, SourceMode, State as ConnectorState};
 use pillion_trace_context::redact;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pillion_cdc::State;
-use pillion_cdc::internal::letters::{LetterError, count};
+use pillion_cdc::admin::letters::{LetterError, count};
 use tokio::time::Instant;
 
 use crate::watched::Watched;

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use pillion_cdc::State;
-use pillion_cdc::internal::{ScheduleStatus, schedule_status, schedule_tables};
+use pillion_cdc::{ScheduleStatus, State};
 use pillion_trace_context::redact;
 
-use crate::internal::Schedule;
+use crate::documents::Schedule;
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector};
 
@@ -15,11 +14,11 @@ const OVERDUE: Duration = Duration::from_secs(60);
 
 /// `None` without `schedule.table`, and on a replica set's follower.
 pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option<Schedule> {
-    let ScheduleStatus { table, released, waiting, failed, overdue, error, .. } = schedule_status(&connector.status)?;
+    let ScheduleStatus { table, released, waiting, failed, overdue, error, .. } = connector.status.schedule_status()?;
     // A connector that does not stream is a standby, or reports its own problem.
     let is_streaming = connector.status.snapshot().state == State::Streaming;
     let problems =
-        schedule_tables(&connector.status).into_iter().flat_map(|it| problems(it, is_streaming, watched)).collect();
+        connector.status.schedule_tables().into_iter().flat_map(|it| problems(it, is_streaming, watched)).collect();
     let (table, overdue_seconds, is_blocked) =
         (table.to_string(), overdue.as_secs_f64(), is_streaming && error.is_some());
     Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked, problems })

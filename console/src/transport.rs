@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_tls::ReloadingServerConfig;
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;

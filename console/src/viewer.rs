@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use pillion_broker::internal::DeniedTopics;
+use pillion_broker::DeniedTopics;
 use pillion_client::SecurityConfig;
 
 /// What a request may see of the things that have no ACLs of their own. Each role includes the ones before it.

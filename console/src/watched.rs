@@ -5,32 +5,40 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
 use pillion_broker::{BrokerObserver, InternalAccess, ReplicaSet};
-use pillion_cdc::internal::letters::Count;
-use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
-use pillion_cdc::{ConnectorConfig, Status, TableStatus};
+use pillion_cdc::admin::letters::Count;
+use pillion_cdc::subscription::{SubscriptionConfig, SubscriptionStatus};
+use pillion_cdc::{Connector, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
 use tokio::sync::watch;
 
-use crate::internal::{Backups, Idle, StartCondition};
+use crate::documents::Backups;
 use crate::problems::Checks;
 use crate::traces::TraceStore;
 use crate::viewer::{Role, Viewer};
+use crate::{Idle, StartCondition};
 
 /// A connector.
 #[derive(Debug, Clone)]
 pub struct WatchedConnector {
     /// Its name; `default` for the one of the plain keys.
     pub name: String,
-    /// How it is doing.
-    pub status: Status,
-    /// Its settings: whom to ask about its slot. Nobody is shown its password.
-    pub config: Arc<ConnectorConfig>,
+    /// Its settings and its status. Nobody is shown its password.
+    pub handle: Arc<Connector>,
+}
+
+impl Deref for WatchedConnector {
+    type Target = Connector;
+
+    fn deref(&self) -> &Connector {
+        &self.handle
+    }
 }
 
 #[derive(Clone)]
@@ -76,31 +84,6 @@ struct Parts {
     traces: Option<TraceStore>,
     /// The console's own certificate.
     certificate: Option<Arc<ReloadingServerConfig>>,
-}
-
-/// Shows a running subscription in the console.
-pub fn subscription_started(watched: &Watched, config: Arc<SubscriptionConfig>, status: SubscriptionStatus) {
-    watched.parts.write().subscriptions.push(WatchedSubscription { config, status });
-}
-
-/// Shows the state that the backups publish.
-pub fn show_backups(watched: &Watched, state: watch::Receiver<Backups>) {
-    watched.parts.write().backups = Some(state);
-}
-
-/// Shows or clears the reason why a node that began with an empty data directory is not ready.
-pub fn show_empty_directory(watched: &Watched, reason: Option<String>) {
-    watched.parts.write().empty_directory = reason;
-}
-
-/// Shows that the process only responds to probes.
-pub fn show_idle(watched: &Watched, idle: Idle) {
-    watched.parts.write().idle = Some(idle);
-}
-
-/// Sets the conditions of `/readyz?part=service`, which can be checked before any part has started.
-pub fn set_start_conditions(watched: &Watched, conditions: impl Iterator<Item = StartCondition>) {
-    watched.parts.write().start_conditions = Some(conditions.map(Arc::new).collect());
 }
 
 impl Watched {
@@ -327,5 +310,30 @@ impl Watched {
 
     pub(crate) fn sagas_url(&self) -> Option<String> {
         self.parts.read().sagas_url.clone()
+    }
+
+    /// Shows a running subscription in the console.
+    pub fn subscription_started(&self, config: Arc<SubscriptionConfig>, status: SubscriptionStatus) {
+        self.parts.write().subscriptions.push(WatchedSubscription { config, status });
+    }
+
+    /// Shows the state that the backups publish.
+    pub fn show_backups(&self, state: watch::Receiver<Backups>) {
+        self.parts.write().backups = Some(state);
+    }
+
+    /// Shows or clears the reason why a node that began with an empty data directory is not ready.
+    pub fn show_empty_directory(&self, reason: Option<String>) {
+        self.parts.write().empty_directory = reason;
+    }
+
+    /// Shows that the process only responds to probes.
+    pub fn show_idle(&self, idle: Idle) {
+        self.parts.write().idle = Some(idle);
+    }
+
+    /// Sets the conditions of `/readyz?part=service`, which can be checked before any part has started.
+    pub fn set_start_conditions(&self, conditions: impl Iterator<Item = StartCondition>) {
+        self.parts.write().start_conditions = Some(conditions.map(Arc::new).collect());
     }
 }

@@ -22,10 +22,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use pillion_backup::{BackupConfig, Destination, Heartbeat, HeartbeatWriter, Pacing, Reservation, Store};
-use pillion_broker::internal::backup::{delete_nothing, disconnect_clients, follow_restore, source};
 use pillion_broker::{ReplicaSet, RunningBroker};
-use pillion_cdc::internal::Terms;
-pub(crate) use pillion_console::internal::Backups as BackupState;
+use pillion_cdc::Terms;
+pub(crate) use pillion_console::documents::Backups as BackupState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -81,7 +80,7 @@ impl Prepared {
                 directory.display()
             ),
             None if config.resumes => tracing::warn!("no restore is waiting, so remove --resume-after-restore"),
-            Some(_) => follow_restore(broker),
+            Some(_) => broker.follow_restore(),
             None => {}
         }
         let awaits_resume = restored.is_some() && !config.resumes;
@@ -92,7 +91,7 @@ impl Prepared {
             state.interval_ms = config.interval.as_millis() as u64;
         }
         if awaits_resume {
-            delete_nothing(broker);
+            broker.delete_nothing();
             state.stops_connectors = !configuration.connectors.is_empty() || !configuration.subscriptions.is_empty();
             state.problems = vec![ON_HOLD.to_owned()];
         }
@@ -128,10 +127,10 @@ impl Prepared {
             restored.check_ownership(&self.databases, connectors, self.store.as_ref()).await?;
             restored.resume(broker, &self.directory, connectors).await?;
         }
-        let slots = Arc::new(Slots::new(&self.config, connectors, Some(source(broker)), self.state.clone()));
+        let slots = Arc::new(Slots::new(&self.config, connectors, Some(broker.backup_source()), self.state.clone()));
         let Some(store) = self.store.take() else { return Ok((slots, None)) };
         if self.config.restores_if_empty && broker.replica_set().is_none() {
-            takeover::require_no_successor(&store, &source(broker), &self.databases).await?;
+            takeover::require_no_successor(&store, &broker.backup_source(), &self.databases).await?;
         }
         let (runtime, mut tasks) = (self.runtime(&store)?, JoinSet::new());
         if let Some(set) = broker.replica_set() {
@@ -141,7 +140,7 @@ impl Prepared {
         let terms = Terms(broker.replica_set().as_ref().map(ReplicaSet::leadership));
         let (destination, pacing) = (store.destination().to_string(), self.pacing.clone());
         tasks.spawn_on(
-            Runner::new(self, store, source(broker), Arc::clone(&slots)).run(terms, receiver),
+            Runner::new(self, store, broker.backup_source(), Arc::clone(&slots)).run(terms, receiver),
             runtime.handle(),
         );
         Ok((slots, Some(Backups { destination, requests, pacing, tasks, runtime: Some(runtime) })))
@@ -168,7 +167,7 @@ impl Backups {
     /// Disconnects the clients of a single node, and backs up all that it has acknowledged.
     pub(crate) async fn take_last(&self, broker: &RunningBroker) {
         self.pacing.stop();
-        disconnect_clients(broker).await;
+        broker.disconnect_clients().await;
         let (updates, mut outcome) = watch::channel(Update::Progress(0, 0));
         let taking = async {
             self.requests.send(Request { kind: Kind::Last, updates }).await.ok()?;

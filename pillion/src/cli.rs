@@ -63,7 +63,7 @@ use std::ffi::OsString;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use pillion_console::internal::problems::commands;
+use pillion_console::problems::commands;
 
 /// A small Kafka-compatible broker with a PostgreSQL connector for transactional outboxes and table changes.
 #[derive(Debug, Parser)]

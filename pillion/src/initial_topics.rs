@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use pillion_broker::{Broker, RunningBroker};
-use pillion_cdc::internal::Terms;
+use pillion_cdc::Terms;
 use pillion_client::{Client, ClientConfig, ErrorCode, NewTopic};
 use pillion_console::Cluster;
 use tokio_util::task::AbortOnDropHandle;

@@ -50,8 +50,8 @@ pub(crate) fn direct_to(broker: &RunningBroker, servers: &mut Vec<String>, secur
 
 /// The advertised address may exist only outside this machine, as a container's mapped port does.
 fn bypass_advertised_address(broker: &RunningBroker, security: &mut SecurityConfig) {
-    let advertised = pillion_broker::internal::advertised_address(broker).to_owned();
-    pillion_client::internal::redirect(security, advertised, address(broker).to_string());
+    let advertised = broker.advertised_address().to_owned();
+    security.redirect(advertised, address(broker).to_string());
 }
 
 /// The settings for a short run of the broker that no client can find.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use pillion_cdc::internal::{Backoff, Terms, outbox_retention, prune_expired, set_prune_error};
-use pillion_cdc::{ConnectorConfig, State};
+use pillion_cdc::admin::prune::retention::prune_expired;
+use pillion_cdc::{Backoff, ConnectorConfig, State, Terms};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -32,7 +32,7 @@ impl Pruning {
         all: &[Connector],
         backups: Option<watch::Receiver<BackupState>>,
     ) -> Option<Self> {
-        let interval = (outbox_retention(&connector.config)? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let interval = (connector.config.outbox_retention? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
         let others = all.iter().filter(|it| it.section != connector.section).map(|it| Arc::new(it.config.clone()));
         Some(Self { connector: connector.clone(), others: others.collect(), interval, backups })
     }
@@ -41,13 +41,13 @@ impl Pruning {
     pub(crate) async fn run(self: Arc<Self>, terms: Terms) {
         loop {
             terms.run(prune(&self)).await;
-            set_prune_error(&self.connector.config.status, None);
+            self.connector.status.set_prune_error(None);
         }
     }
 }
 
 async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
-    let (config, status, interval) = (&connector.config, &connector.config.status, *interval);
+    let (config, status, interval) = (&connector.handle(), &connector.status, *interval);
     let mut backoff = Backoff::default();
     // A restore may need the rows since the newest backup.
     let margin = || backups.as_ref().map_or(Some(Duration::ZERO), |state| backup_age(state.borrow().newest_ms));
@@ -55,7 +55,7 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
     let lookup_end = Instant::now() + interval.min(BACKUP_LOOKUP_MAX);
     loop {
         if margin().is_none() && Instant::now() < lookup_end || status.snapshot().state != State::Streaming {
-            set_prune_error(status, None);
+            status.set_prune_error(None);
             sleep(INTERVAL_MIN).await;
             continue;
         }
@@ -83,7 +83,7 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
         let next = Instant::now()
             + if problem.is_none() { interval } else { backoff.next_delay(interval, interval.min(RETRY_MAX)) };
         let has_problem = problem.is_some();
-        set_prune_error(status, problem);
+        status.set_prune_error(problem);
         // The first backup may end a problem, and so may a new session, which follows every outage and recovery.
         let has_changed =
             || backup_age.is_none() && margin().is_some() || has_problem && status.snapshot().sessions != sessions;

@@ -20,13 +20,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use pillion_broker::internal::backup::{reserve_memory, source};
 use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
-use pillion_cdc::internal::subscription::SubscriptionStatus;
-use pillion_cdc::internal::{await_connector, is_awaited_by_timers};
+use pillion_cdc::schedule::is_awaited_by_timers;
+use pillion_cdc::subscription::SubscriptionStatus;
 use pillion_cdc::{ConnectorError, StartError};
-use pillion_console::internal::{StartCondition, set_start_conditions, show_backups};
-use pillion_console::{Console, Watched};
+use pillion_console::{Console, StartCondition, Watched};
 use pillion_trace_context::telemetry::{self, LogFormat, TelemetrySettings};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -86,7 +84,7 @@ impl Starting {
         let backup_memory =
             pillion_backup::Reservation::of(configuration.broker.as_ref().and_then(|it| it.memory_budget().bytes()));
         if let (Some(broker), Some(_)) = (&mut configuration.broker, &configuration.backup.destination) {
-            reserve_memory(broker, pillion_backup::MEMORY_BYTES);
+            broker.reserve_memory(pillion_backup::MEMORY_BYTES);
         }
         let config = &mut configuration.console;
         config.check_certificate()?;
@@ -98,9 +96,10 @@ impl Starting {
         }
         let console = Console::start(config).await?;
         let watched = console.as_ref().map(Console::watched).cloned().unwrap_or_default();
-        let connectors = configuration.connectors.iter().map(|it| StartCondition::of_connector(it.name(), &it.config));
+        let connectors =
+            configuration.connectors.iter().map(|it| StartCondition::of_connector(it.name(), &it.handle()));
         let subscriptions = configuration.subscriptions.iter().map(|it| StartCondition::of_subscription(&it.config));
-        set_start_conditions(&watched, connectors.chain(subscriptions));
+        watched.set_start_conditions(connectors.chain(subscriptions));
         Ok((Self { configuration, watched, backup_memory }, console))
     }
 
@@ -175,16 +174,15 @@ impl Sidecar {
             Arc::new(Slots::new(&configuration.backup, &configuration.connectors, None, watch::Sender::default()));
         if let Some((broker, backups)) = broker.as_ref().zip(backups) {
             direct_to(broker, &mut configuration);
-            backups.state().into_iter().for_each(|state| show_backups(&watched, state));
+            backups.state().into_iter().for_each(|state| watched.show_backups(state));
             if let Some(guard) = guard {
-                tasks.push(guard.watch(source(broker)).await?);
+                tasks.push(guard.watch(broker.backup_source()).await?);
             }
             if !is_on_hold {
                 (slots, own_backups) = backups.start(broker, &configuration.connectors).await?;
             }
             if let Some(set) = broker.replica_set() {
-                let sources =
-                    configuration.connectors.iter().map(|it| (it.config.postgres.clone(), it.config.status.clone()));
+                let sources = configuration.connectors.iter().map(|it| (it.config.postgres.clone(), it.status.clone()));
                 tasks.push(AbortOnDropHandle::new(tokio::spawn(source_checks::run(set, sources.collect()))));
             }
             tasks.extend(initial_topics::create_as_leader(broker, configuration.initial_topics.clone()));
@@ -331,7 +329,7 @@ fn all_work(
 ) -> Vec<Work> {
     // The databases of `pillion dev` are reset on purpose.
     for Subscription { config, .. } in subscriptions.iter_mut().filter(|it| !it.config.is_disposable) {
-        connectors.iter().for_each(|connector| config.senders.add(connector.name(), &connector.config));
+        connectors.iter().for_each(|connector| config.senders.add(connector.name(), &connector.handle()));
     }
     introduce_peers(&connectors);
     let mut all = vec![Work::SlotCopies(slots)];
@@ -346,7 +344,7 @@ fn all_work(
 fn introduce_peers(connectors: &[Connector]) {
     for other in connectors.iter().filter(|other| is_awaited_by_timers(&other.config)) {
         for own in connectors.iter().filter(|own| own.section != other.section) {
-            await_connector(&own.config.status, other.name(), &other.config.status);
+            own.status.await_connector(other.name(), &other.status);
         }
     }
 }

@@ -26,21 +26,16 @@ mod trust_store;
 mod verifier;
 
 pub use certificate::CertificateInfo;
+pub use client::{ClientSettings, ReloadingClientConfig, TrustSource};
 pub use error::{ErrorKind, TlsError};
-pub use key_store::{Identity, KeyStore};
+pub use expiry::{Expiring, Store, expiring};
+pub use key_store::{Identity, KeyStore, identity};
 pub use protocols::Protocols;
 pub use server::{ClientAuth, ReloadingServerConfig, ServerSettings};
 pub use source::Source;
+pub use trust::Trust;
 pub use trust_store::TrustStore;
-
-/// For pillion's own crates. These items may change in any release.
-pub mod internal {
-    pub use crate::client::{ClientSettings, ReloadingClientConfig, TrustSource};
-    pub use crate::expiry::{Expiring, Store, expiring};
-    pub use crate::key_store::identity;
-    pub use crate::trust::Trust;
-    pub use crate::verifier::Verifier;
-}
+pub use verifier::Verifier;
 
 #[cfg(test)]
 mod tests;

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, Trust, TrustSource, Verifier};
-use pillion_tls::{ClientAuth, KeyStore, Protocols, ReloadingServerConfig, ServerSettings, Source, TrustStore};
+use pillion_tls::{
+    ClientAuth, ClientSettings, KeyStore, Protocols, ReloadingClientConfig, ReloadingServerConfig, ServerSettings,
+    Source, Trust, TrustSource, TrustStore, Verifier,
+};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair,
     NameConstraints, date_time_ymd,

@@ -104,6 +104,10 @@ pub const BROKER_APPEND: &str = "append";
 pub const BROKER_FSYNC: &str = "fsync";
 /// Pillion's own, integer: bytes of a batch as it came.
 pub const PILLION_BATCH_BYTES: &str = "pillion.batch.bytes";
+/// The attribute of a relay's span that names its connector.
+pub const CONNECTOR_ATTRIBUTE: &str = "pillion.connector.name";
+/// The attribute of a delivery's span that names its subscription.
+pub const SUBSCRIPTION_ATTRIBUTE: &str = "messaging.destination.subscription.name";
 
 /// Name of a messaging span: `{operation} {destination}`, such as `process orders`; the operation alone when there is
 /// no destination of low cardinality.

@@ -28,17 +28,7 @@ mod tracestate;
 
 pub use extraction::{BAGGAGE, Extraction, MAX_BAGGAGE_BYTES, TRACEPARENT, TRACESTATE, TraceContext};
 pub use propagators::Propagators;
-pub use properties::{MAX_PROPERTIES_BYTES, TracingSpanContext, java_properties};
+pub use properties::{MAX_PROPERTIES_BYTES, TracingSpanContext, format_baggage, java_properties};
+pub use tls_failure::TlsFailure;
 pub use traceparent::{InvalidTraceParent, SpanId, TRACEPARENT_LENGTH, TraceId, TraceParent};
 pub use tracestate::{InvalidTraceState, MAX_TRACESTATE_BYTES, MAX_TRACESTATE_MEMBERS, TraceState};
-
-/// For pillion's own crates. These items may change in any release.
-pub mod internal {
-    pub use crate::properties::format_baggage;
-    pub use crate::tls_failure::TlsFailure;
-
-    /// The attribute of a relay's span that names its connector.
-    pub const CONNECTOR_ATTRIBUTE: &str = "pillion.connector.name";
-    /// The attribute of a delivery's span that names its subscription.
-    pub const SUBSCRIPTION_ATTRIBUTE: &str = "messaging.destination.subscription.name";
-}

@@ -50,7 +50,7 @@ impl From<io::Error> for PeerError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => Self::Closed,
-            _ => Self::Io(pillion_trace_context::internal::TlsFailure::explain(error)),
+            _ => Self::Io(pillion_trace_context::TlsFailure::explain(error)),
         }
     }
 }

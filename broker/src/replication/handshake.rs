@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use pillion_wire::{Message, Reader};
 use ring::hmac;
 use rustls::pki_types::ServerName;

@@ -65,12 +65,6 @@ pub enum Unready {
     },
 }
 
-/// A number that changes whenever a stored password is set or deleted; `None` once the broker has stopped.
-#[must_use]
-pub fn credentials_version(observer: &BrokerObserver) -> Option<u64> {
-    Some(observer.observed.state.upgrade()?.authentication.credentials.version())
-}
-
 impl BrokerObserver {
     pub(crate) fn new(
         observed: Observed,
@@ -180,6 +174,12 @@ impl BrokerObserver {
         snapshot.groups.retain(|group| self.visibility.shows_group(&group.name));
         snapshot.groups.iter_mut().for_each(|group| self.visibility.hide_topics_of(group));
         Some(snapshot)
+    }
+
+    /// A number that changes whenever a stored password is set or deleted; `None` once the broker has stopped.
+    #[must_use]
+    pub fn credentials_version(&self) -> Option<u64> {
+        Some(self.observed.state.upgrade()?.authentication.credentials.version())
     }
 }
 

@@ -123,11 +123,6 @@ impl Broker {
     }
 }
 
-/// The `host:port` that the broker's first listener advertises.
-pub fn advertised_address(broker: &RunningBroker) -> &str {
-    &broker.advertised_address
-}
-
 impl RunningBroker {
     fn new(listeners: Listeners, observer: BrokerObserver, node: Node) -> Self {
         Self {
@@ -219,5 +214,10 @@ impl RunningBroker {
         let state = serving.stop().await;
         let close = move || storage.close(&state);
         tokio::task::spawn_blocking(close).await.map_err(|_| StopError::RuntimeEnded)?
+    }
+
+    /// The `host:port` that the broker's first listener advertises.
+    pub fn advertised_address(&self) -> &str {
+        &self.advertised_address
     }
 }

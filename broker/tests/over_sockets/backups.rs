@@ -9,7 +9,7 @@ mod restoring;
 use std::path::Path;
 use std::sync::Arc;
 
-use pillion_broker::internal::backup::{BackupSource, Cut, Restore, RestoreError};
+use pillion_broker::backup::{BackupSource, Cut, Restore, RestoreError};
 use pillion_broker::{SimulatedDisk, inspect};
 use pillion_wire::records::{Compression, Record};
 use tempfile::TempDir;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use pillion_broker::SimulatedDisk;
-use pillion_broker::internal::losses::{self, Loss, LossKind};
+use pillion_broker::losses::{Loss, LossKind};
+use pillion_broker::{SimulatedDisk, losses};
 
 use crate::groups::member::{commit, coordinator, join_request};
 use crate::groups::share::consumer::{self, ACCEPT, Consumer, alter};
@@ -39,7 +39,7 @@ fn expire(client: &mut Client, topic: &str, setting: &str) {
 }
 
 fn only_loss(broker: &TestBroker) -> Loss {
-    let [loss] = losses::list(&broker.observer()).try_into().expect("there is one loss");
+    let [loss] = broker.observer().losses().try_into().expect("there is one loss");
     loss
 }
 
@@ -53,12 +53,12 @@ fn damage_that_a_recovery_cuts_off_is_a_loss_until_it_is_dismissed() {
         assert_eq!((loss.kind, loss.topic.as_deref()), (LossKind::Discarded, Some("orders")));
         assert!(loss.detail.contains(&format!("from offset {damaged} ")), "{loss:?}");
         assert!(
-            losses::dismiss(&losses::directory(&broker.observer()).expect("the disk works"), &loss.id)
+            losses::dismiss(&broker.observer().data_directory().expect("the disk works"), &loss.id)
                 .expect("the disk works")
         );
-        assert_eq!(losses::list(&broker.observer()), []);
+        assert_eq!(broker.observer().losses(), []);
         broker.abandon();
-        assert_eq!(losses::list(&TestBroker::start(root.path(), &[]).observer()), []);
+        assert_eq!(TestBroker::start(root.path(), &[]).observer().losses(), []);
     }
 }
 
@@ -96,7 +96,7 @@ fn a_failed_sync_is_a_loss_only_if_the_records_were_acknowledged_before_it() {
         assert_eq!(produce(&mut client, consumer::TOPIC, 0, batch(&["second"])).error_code == 0, count == 1);
         let _ = broker.try_stop();
         disk.fail_syncs_of("/data/jobs-0/00000000000000000000.log", false);
-        assert_eq!(losses::list(&consumer::start_on(&disk, &settings).observer()).len(), count);
+        assert_eq!(consumer::start_on(&disk, &settings).observer().losses().len(), count);
     }
 }
 
@@ -182,7 +182,7 @@ fn a_share_group_loses_the_records_that_it_has_not_finished_also_on_a_full_disk(
         }
         disk.fill_after(0);
         expire(&mut client, consumer::TOPIC, "retention.ms");
-        let groups = Vec::from_iter(losses::list(&broker.observer()).into_iter().map(|loss| loss.group));
+        let groups = Vec::from_iter(broker.observer().losses().into_iter().map(|loss| loss.group));
         assert_eq!(groups, vec![Some(consumer::GROUP.to_owned()); count]);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::catalog::Catalog;
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::profile::MONITOR;
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Control, ask};
@@ -21,7 +21,7 @@ const SAMPLED_ROWS: usize = 10_000;
 const ROUTES_MAX: usize = 100;
 
 /// Adds the topics to the connector's status. A source that fails is skipped, because the connector reports that itself.
-pub async fn recall_destinations(config: &ConnectorConfig) {
+pub async fn recall_destinations(config: &Connector) {
     if config.status.snapshot().state != State::Streaming {
         let _ = timeout(STEP_TIME_MAX, authorship::recall_destinations(config)).await;
     }
@@ -30,7 +30,7 @@ pub async fn recall_destinations(config: &ConnectorConfig) {
     }
 }
 
-async fn sample_outboxes(config: &ConnectorConfig) -> Option<()> {
+async fn sample_outboxes(config: &Connector) -> Option<()> {
     let route = TopicRoute::new(&config.router.topic_regex, &config.router.topic_replacement).ok()?;
     let control = Control::connect(&config.postgres).await.ok()?;
     let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await.ok()?;

@@ -22,7 +22,7 @@ pub fn of_pillion(role: &str, is_arbiter: bool) -> Vec<String> {
 /// Lets a service send events, and schedule, move and cancel them. ORMs need `SELECT` for `INSERT … RETURNING`.
 pub fn of_service(config: &ConnectorConfig, role: &str) -> Vec<String> {
     let outboxes = config.tables.iter().filter(|table| !config.capture.is_enabled() && !table.is_pattern());
-    let timers = config.kafka.schedule.table.iter().map(|table| (table, "SELECT, INSERT, UPDATE, DELETE"));
+    let timers = config.schedule.table.iter().map(|table| (table, "SELECT, INSERT, UPDATE, DELETE"));
     let functions = outboxes.clone().filter_map(|outbox| sending::grant(outbox, role));
     let grants = outboxes.map(|table| (table, "SELECT, INSERT")).chain(timers).map(|(table, privileges)| {
         let (schema, table, role) = (identifier(&table.schema), table.quoted(), identifier(role));

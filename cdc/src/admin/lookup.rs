@@ -53,7 +53,7 @@ pub async fn scheduled_rows(config: &ConnectorConfig, term: Term<'_>) -> Result<
     let control = Control::connect(&config.postgres).await.map_err(reason)?;
     let default = TableName { schema: "public".into(), name: "scheduled_events".into() };
     let exists = format!("SELECT 1 WHERE to_regclass({}) IS NOT NULL", literal(&default.quoted()));
-    let table = match &config.kafka.schedule.table {
+    let table = match &config.schedule.table {
         Some(table) => table,
         None if ask(control.client(), &exists).await.map_err(reason)?.is_empty() => return Ok(Vec::new()),
         None => &default,
@@ -61,7 +61,7 @@ pub async fn scheduled_rows(config: &ConnectorConfig, term: Term<'_>) -> Result<
     let fields = format!(", {}", time_and_error("deliver_at"));
     let further = crate::schedule::further_tables(control.client(), config).await.unwrap_or_default();
     let mut rows = Vec::new();
-    let readable = further.iter().filter(|(other, own)| other != table && !own.kafka.schedule.is_untrusted);
+    let readable = further.iter().filter(|(other, own)| other != table && !own.schedule.is_untrusted);
     let further = Vec::from_iter(readable.map(|(other, _)| other));
     for table in [vec![table], further].concat() {
         let term = Term { limit: term.limit - rows.len(), ..term };

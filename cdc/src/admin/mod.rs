@@ -1,21 +1,21 @@
 //! The commands that run beside a connector: doctor, status, prune, republish, audit and writing dead letters back.
 
-pub(crate) mod audit;
-pub(crate) mod capacity;
-pub(crate) mod coverage;
-pub(crate) mod dead_letter;
-pub(crate) mod destinations;
-pub(crate) mod doctor;
-pub(crate) mod grants;
-pub(crate) mod health;
+pub mod audit;
+pub mod capacity;
+pub mod coverage;
+pub mod dead_letter;
+pub mod destinations;
+pub mod doctor;
+pub mod grants;
+pub mod health;
 mod holder;
-pub(crate) mod letters;
-pub(crate) mod lookup;
-pub(crate) mod offline;
-pub(crate) mod outbox_only;
-pub(crate) mod probe;
-pub(crate) mod prune;
-pub(crate) mod republish;
-pub(crate) mod skipped_rows;
-pub(crate) mod snapshot;
+pub mod letters;
+pub mod lookup;
+pub mod offline;
+pub mod outbox_only;
+pub mod probe;
+pub mod prune;
+pub mod republish;
+pub mod skipped_rows;
+pub mod snapshot;
 mod stored_state;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError};
 use crate::preflight::{SlotState, slot_made_at, slot_state};
 use crate::progress::copy_name::{parse, prefix};
@@ -95,24 +96,24 @@ pub fn has_anchor(config: &ConnectorConfig) -> bool {
 }
 
 /// A time after which no published event was committed. `None` until the connector has read or stored its anchor.
-pub fn published_until_ms(config: &ConnectorConfig) -> Option<i64> {
+pub fn published_until_ms(config: &Connector) -> Option<i64> {
     config.status.progress().published_until_ms()
 }
 
 /// Lets a connector that has not started yet do without copies for as long as its outbox keeps the rows.
-pub fn prefer_table(config: &ConnectorConfig) {
+pub fn prefer_table(config: &Connector) {
     if recovers(config) {
         config.status.table_restore().enable();
     }
 }
 
 /// Whether the next backup needs a copy of the slot.
-pub fn restore_source(config: &ConnectorConfig) -> RestoreSource {
+pub fn restore_source(config: &Connector) -> RestoreSource {
     config.status.table_restore().source()
 }
 
 /// Whether this process has taken the slot and is publishing from it.
-pub fn is_streaming(config: &ConnectorConfig) -> bool {
+pub fn is_streaming(config: &Connector) -> bool {
     session(config).is_some()
 }
 
@@ -120,7 +121,7 @@ pub fn is_streaming(config: &ConnectorConfig) -> bool {
 ///
 /// # Errors
 /// This process does not stream from the slot, or PostgreSQL fails. After a timeout, the copy may exist.
-pub async fn copy_slot(config: &ConnectorConfig, history: &str, number: u64) -> Result<SlotCopy, SlotCopyError> {
+pub async fn copy_slot(config: &Connector, history: &str, number: u64) -> Result<SlotCopy, SlotCopyError> {
     let (slot, name) = (config.slot.clone(), format!("{}{history}_{number}", prefix(&config.slot)));
     within(TIMEOUT, async {
         let (control, session, state) = connect_as_holder(config).await?;
@@ -137,7 +138,7 @@ pub async fn copy_slot(config: &ConnectorConfig, history: &str, number: u64) -> 
 ///
 /// # Errors
 /// PostgreSQL fails.
-pub async fn list_copies(config: &ConnectorConfig) -> Result<Vec<RetainedCopy>, SlotCopyError> {
+pub async fn list_copies(config: &Connector) -> Result<Vec<RetainedCopy>, SlotCopyError> {
     let url = session(config).map_or_else(|| config.postgres.clone(), |session| session.url);
     within(TIMEOUT, async { Ok(read(&Control::connect(&url).await?, &config.slot).await?) }).await
 }
@@ -146,7 +147,7 @@ pub async fn list_copies(config: &ConnectorConfig) -> Result<Vec<RetainedCopy>, 
 ///
 /// # Errors
 /// This process does not stream from the slot, `name` is not a copy's, or PostgreSQL fails.
-pub async fn drop_copy(config: &ConnectorConfig, name: &str) -> Result<(), SlotCopyError> {
+pub async fn drop_copy(config: &Connector, name: &str) -> Result<(), SlotCopyError> {
     within(TIMEOUT, async { drop_if_exists(&connect_as_holder(config).await?.0, &config.slot, name).await }).await
 }
 
@@ -179,12 +180,12 @@ pub fn is_copy_of(slot: &str, name: &str) -> bool {
     parse(slot, name).is_some()
 }
 
-fn session(config: &ConnectorConfig) -> Option<SlotSession> {
+fn session(config: &Connector) -> Option<SlotSession> {
     config.status.stream().session().filter(|_| config.status.attempt_state() == State::Streaming)
 }
 
 /// The status may be seconds out of date, and an address may lead to several servers, so the server has to confirm.
-async fn connect_as_holder(config: &ConnectorConfig) -> Result<(Control, SlotSession, SlotState), SlotCopyError> {
+async fn connect_as_holder(config: &Connector) -> Result<(Control, SlotSession, SlotState), SlotCopyError> {
     let not_streaming = || SlotCopyError::NotStreaming(config.slot.clone());
     let session = session(config).ok_or_else(not_streaming)?;
     let control = Control::connect(&session.url).await?;

@@ -3,7 +3,8 @@
 use tokio::sync::oneshot;
 
 use super::{SlotCopy, is_streaming};
-use crate::config::{ConnectorConfig, Delivery};
+use crate::config::Delivery;
+use crate::handle::Connector;
 use crate::status::{Acknowledged, PAUSE_TIMEOUT, PauseRequest};
 
 /// Keeps a connector paused until it is dropped, for at most 2 s.
@@ -18,7 +19,7 @@ pub struct Pause {
 /// Waits, for at most 2 s, until an at-least-once connector has paused between two transactions with all its records
 /// acknowledged. If it is not streaming or does not pause in time, its last acknowledged position is used.
 /// Other connectors are not paused.
-pub async fn pause(config: &ConnectorConfig) -> Pause {
+pub async fn pause(config: &Connector) -> Pause {
     if config.delivery == Delivery::ExactlyOnce {
         return Pause { acknowledged: Acknowledged::default(), _guard: None };
     }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::copies::{self, SlotCopy, uses_slot};
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::profile::Profile;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, server};
@@ -41,7 +42,7 @@ pub enum Rewind {
 ///
 /// # Errors
 /// The slot or the poller's lock is held, the URL leads to another server, or PostgreSQL or the broker fails.
-pub async fn rewind_slot(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+pub async fn rewind_slot(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
     if !uses_slot(config) {
         within(TIMEOUT, require_no_poller(config).boxed()).await?;
         return Ok(Rewind::Gap(pruning_notice(config, "polls the outbox")));
@@ -69,7 +70,7 @@ async fn require_no_poller(config: &ConnectorConfig) -> Result<(), SlotCopyError
     }
 }
 
-async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+async fn rewind(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
     let control = Control::connect(&config.postgres).await?;
     let slot = inactive_slot(&control, &config.slot).await?;
     let connected = server::connect(control.url(), &config.slot).await;
@@ -148,14 +149,14 @@ async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState
 /// Takes the transactional id as a start does, which completes a commit that the cut has interrupted. Returns the
 /// progress, or else the database system that this one may have replaced.
 async fn restored_progress(
-    config: &ConnectorConfig,
+    config: &Connector,
     system_id: &str,
 ) -> Result<(Option<Progress>, Option<String>), SlotCopyError> {
     if config.delivery == Delivery::AtLeastOnce {
         return Ok((None, None));
     }
     let source = SourceName { system_id: system_id.to_owned(), slot: config.slot.clone() };
-    let connected = KafkaCluster::new(config).connect(&source).await;
+    let connected = KafkaCluster::of(config).connect(&source).await;
     let mut publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     let progress = publisher.progress().cloned();
     if config.recovers()

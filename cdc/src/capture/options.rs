@@ -3,8 +3,6 @@
 mod rows;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +33,6 @@ const PRESET_MODES: [(&str, &str, &str); 2] =
 #[derive(Debug, Clone)]
 pub struct CaptureOptions {
     is_enabled: bool,
-    pub(crate) given: GivenOptions,
     is_readable: bool,
     /// The entries of [`PRESET_MODES`] that were set explicitly, and therefore take precedence over the preset.
     explicit_modes: [bool; PRESET_MODES.len()],
@@ -76,17 +73,6 @@ pub struct CaptureOptions {
     pub(crate) memory_budget: Option<usize>,
     /// The largest key or value that is built. The connector sets it when it starts.
     pub(crate) record_bytes_max: usize,
-}
-
-/// The names of all options that were set on the connector, without salts. They tell a given value from a default.
-#[derive(Clone, Default)]
-pub(crate) struct GivenOptions(pub(crate) BTreeSet<String>);
-
-impl fmt::Debug for GivenOptions {
-    /// Omits the names, so that equal settings print equally however they were set.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("..")
-    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -170,7 +156,6 @@ impl Default for CaptureOptions {
     fn default() -> CaptureOptions {
         SETTINGS.with_defaults(CaptureOptions {
             is_enabled: false,
-            given: GivenOptions::default(),
             is_readable: false,
             explicit_modes: Default::default(),
             topics: TopicOptions::default(),

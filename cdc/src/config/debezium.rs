@@ -2,9 +2,9 @@
 
 use pillion_settings::{Kind, Parser, Setting, Table, exact_boolean, field};
 
-use super::{ConfigError, ConnectorConfig, KafkaOptions};
+use super::{ConfigError, ConnectorConfig};
 use crate::capture::CaptureOptions;
-use crate::router::{RecordFormat, Router, RouterOptions, TopicRouteError};
+use crate::router::{Converter, RecordFormat, Router, RouterOptions, TopicRouteError};
 
 /// The contents of a Debezium file that are not settings of pillion's. With such a file, the service owns the outbox.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,47 +39,30 @@ impl Autocreate {
     }
 }
 
-impl DebeziumOutbox {
-    /// Marks the connector as one that a Debezium file describes.
-    pub fn apply_to(self, config: &mut ConnectorConfig) {
-        config.kafka.debezium = Some(self);
+/// The forms of an outbox's keys and values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Converters {
+    pub(crate) key: Converter,
+    pub(crate) value: Converter,
+}
+
+impl Default for Converters {
+    fn default() -> Self {
+        CONVERTERS.with_defaults(Self { key: Converter::default(), value: Converter::default() })
     }
 }
 
-/// Gives a table connector the `publication.autocreate.mode` of its Debezium file.
-pub fn set_autocreate(config: &mut ConnectorConfig, mode: Autocreate) {
-    config.kafka.table_autocreate = Some(mode);
-}
-
-/// Records that a connector of the other kind reads the same publication, so that a new one must serve both.
-pub fn share_publication(config: &mut ConnectorConfig, outboxes: Vec<crate::postgres::TableName>) {
-    config.kafka.shared_outboxes = Some(outboxes);
-}
-
-/// Whether the connector has a [`DebeziumOutbox`].
-pub fn is_from_debezium(config: &ConnectorConfig) -> bool {
-    config.kafka.debezium.is_some()
-}
-
-/// The converters that neither the connector's Debezium file nor a setting names, as a sentence.
-pub fn unknown_converters(config: &ConnectorConfig) -> Option<String> {
-    config.kafka.debezium.as_ref()?;
-    let keys = Vec::from_iter(["key.converter", "value.converter"].into_iter().filter(|key| !config.is_given(key)));
-    let effect = "Pillion writes plain text, but Debezium's usual default is JSON with schemas";
-    (!keys.is_empty()).then(|| format!("not set: {}. {effect} (docs/debezium.md#converters)", keys.join(", ")))
-}
-
-type Row = Setting<KafkaOptions, ConfigError>;
+type Row = Setting<Converters, ConfigError>;
 
 #[rustfmt::skip]
-pub(super) static CONVERTERS: Table<KafkaOptions, ConfigError> = Table::new(|| vec![
-    Row::new("key.converter", converter(), "plain", field!(key_converter.is_json),
+pub(super) static CONVERTERS: Table<Converters, ConfigError> = Table::new(|| vec![
+    Row::new("key.converter", converter(), "plain", field!(key.is_json),
         "the form of an outbox's keys, unless a Debezium file names it; a change moves keys to other partitions"),
-    Row::new("key.converter.schemas.enable", exact_boolean(), "true", field!(key_converter.enables_schemas),
+    Row::new("key.converter.schemas.enable", exact_boolean(), "true", field!(key.enables_schemas),
         "whether key.converter=json wraps each key in its schema"),
-    Row::new("value.converter", converter(), "plain", field!(value_converter.is_json),
+    Row::new("value.converter", converter(), "plain", field!(value.is_json),
         "the form of an outbox's values, unless a Debezium file names it"),
-    Row::new("value.converter.schemas.enable", exact_boolean(), "true", field!(value_converter.enables_schemas),
+    Row::new("value.converter.schemas.enable", exact_boolean(), "true", field!(value.enables_schemas),
         "whether value.converter=json wraps each value in its schema"),
 ]);
 
@@ -98,10 +81,10 @@ impl ConnectorConfig {
     pub(crate) fn new_router(&self) -> Result<Router, TopicRouteError> {
         let mut router = Router::new(self.router.clone())?.with_row_bytes_max(self.row_bytes_max);
         let (options, defaults) = (&self.router, RouterOptions::default());
-        let prefix = self.kafka.debezium.as_ref().and_then(|file| file.topic_prefix.as_deref());
+        let prefix = self.debezium.as_ref().and_then(|file| file.topic_prefix.as_deref());
         router.format = RecordFormat {
-            key: self.kafka.key_converter,
-            value: self.kafka.value_converter,
+            key: self.converters.key,
+            value: self.converters.value,
             types: self.combined_column_options().types.for_router(),
             schema_prefix: prefix.unwrap_or("pillion").to_owned(),
             is_key_optional: options.event_key == defaults.event_key && !self.is_given("table.field.event.key"),
@@ -111,12 +94,12 @@ impl ConnectorConfig {
     }
 
     pub(crate) fn writes_schemas(&self) -> bool {
-        self.kafka.key_converter.has_schema() || self.kafka.value_converter.has_schema()
+        self.converters.key.has_schema() || self.converters.value.has_schema()
     }
 
     /// `Some` if the service's migrations create the outbox. `pillion dev` sets its database up by itself.
     pub(crate) fn autocreate(&self) -> Option<Autocreate> {
-        if self.kafka.tolerates_missing_columns { None } else { Some(self.kafka.debezium.as_ref()?.autocreate) }
+        if self.tolerates_missing_columns { None } else { Some(self.debezium.as_ref()?.autocreate) }
     }
 
     /// Whether this start continues from a slot that another program has read.
@@ -126,7 +109,7 @@ impl ConnectorConfig {
 
     /// Each of [`DebeziumOutbox::column_options`], applied alone to the defaults.
     pub(crate) fn column_options(&self) -> impl Iterator<Item = (&'static str, CaptureOptions)> {
-        self.kafka.debezium.iter().flat_map(|file| &file.column_options).filter_map(|(key, value)| {
+        self.debezium.iter().flat_map(|file| &file.column_options).filter_map(|(key, value)| {
             let mut options = CaptureOptions::default();
             options.set(key, value)?.ok()?;
             Some((*key, options))
@@ -136,7 +119,7 @@ impl ConnectorConfig {
     /// All of [`DebeziumOutbox::column_options`] together.
     pub(crate) fn combined_column_options(&self) -> CaptureOptions {
         let mut options = CaptureOptions::default();
-        for (key, value) in self.kafka.debezium.iter().flat_map(|file| &file.column_options) {
+        for (key, value) in self.debezium.iter().flat_map(|file| &file.column_options) {
             // The values were checked when the file was read.
             let _ = options.set(key, value);
         }
@@ -144,6 +127,14 @@ impl ConnectorConfig {
     }
 
     fn is_given(&self, key: &str) -> bool {
-        self.capture.given.0.contains(key)
+        self.given.0.contains(key)
+    }
+
+    /// The converters that neither the connector's Debezium file nor a setting names, as a sentence.
+    pub fn unknown_converters(&self) -> Option<String> {
+        self.debezium.as_ref()?;
+        let keys = Vec::from_iter(["key.converter", "value.converter"].into_iter().filter(|key| !self.is_given(key)));
+        let effect = "Pillion writes plain text, but Debezium's usual default is JSON with schemas";
+        (!keys.is_empty()).then(|| format!("not set: {}. {effect} (docs/debezium.md#converters)", keys.join(", ")))
     }
 }

@@ -1,4 +1,4 @@
-//! Settings for the target Kafka cluster that managed services restrict.
+//! The settings of the connection to Kafka, and of the topics there.
 
 use std::time::Duration;
 
@@ -7,14 +7,11 @@ use pillion_settings::Kind::{Int, Long};
 use pillion_settings::{Parser, Setting, Table, choice, choice_in_any_case, field, text};
 
 use super::ConfigError;
-use super::debezium::{Autocreate, CONVERTERS, DebeziumOutbox};
 use super::rows::{bytes, within};
-use super::schedule::ScheduleOptions;
-use crate::postgres::Leadership;
 use crate::progress::SourceName;
-use crate::router::{Converter, is_topic_name};
+use crate::router::is_topic_name;
 
-/// Settings of the connection to Kafka, and the place for any new connector option that does not concern table capture.
+/// The settings of the connection to Kafka, and of the topics there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaOptions {
     /// `progress.topic.prefix`: the progress topic is named `<prefix><system id>-<slot>`. Default
@@ -29,54 +26,14 @@ pub struct KafkaOptions {
     /// `producer.connections.max.idle.ms`: an unused connection is closed after this time. Default 3 minutes; `None`
     /// (0 or -1) keeps it open.
     pub connections_max_idle: Option<Duration>,
-    pub(crate) key_converter: Converter,
-    pub(crate) value_converter: Converter,
-    pub(crate) debezium: Option<DebeziumOutbox>,
-    /// `publication.autocreate.mode` in the Debezium file of a table connector.
-    pub(crate) table_autocreate: Option<Autocreate>,
-    /// The outbox tables, if an outbox and a table connector both read the publication.
-    pub(crate) shared_outboxes: Option<Vec<crate::postgres::TableName>>,
     pub(crate) compression: Compression,
-    /// Set while the connector runs in the leader of a replica set.
-    pub(crate) leadership: Option<Leadership>,
-    pub(crate) schedule: ScheduleOptions,
-    pub(crate) outbox_retention: Option<Duration>,
     /// `topic.key.partitions=original`.
     pub(crate) keeps_original_partitions: bool,
-    /// See [`declare_topic`].
-    pub(crate) declared_topics: std::collections::BTreeMap<String, Option<i32>>,
+    /// The broker's `declared.topics`, with their partitions. The connector finds that such a topic exists, and so applies its
+    /// `topic.creation.*` settings before the first record instead.
+    pub declared_topics: std::collections::BTreeMap<String, Option<i32>>,
     /// `max.routed.partitions`.
     pub(crate) routed_partitions_max: Option<usize>,
-    /// `on.gap=recover`. See [`ConnectorConfig::recovers`](super::ConnectorConfig::recovers).
-    pub(super) may_recover: bool,
-    /// `undone.events=skip`.
-    pub(crate) skips_undone: bool,
-    /// The time of `pillion recover --undone-since`, in milliseconds since 1970.
-    pub(crate) undone_since_ms: Option<i64>,
-    /// The slots and tables of its configuration's connectors, including its own. It is empty outside pillion's binary.
-    pub(crate) configured: Vec<(String, Vec<crate::postgres::TableName>)>,
-    /// See [`set_connector_name`].
-    pub(crate) connector_name: Option<String>,
-    /// Whether the configuration sets `slot.name`.
-    pub(crate) has_named_slot: bool,
-    /// Whether `on.error` applies to a row that lacks a column. In production a wrong setting must not divert every row.
-    pub(crate) tolerates_missing_columns: bool,
-}
-
-/// Sets the name that the connector's spans show, which is that of its section.
-pub fn set_connector_name(config: &mut super::ConnectorConfig, name: &str) {
-    config.kafka.connector_name = Some(name.to_owned());
-}
-
-/// For `pillion dev`: `on.error` applies to a row that lacks a column, and `schedule.table` may be absent if it is optional.
-pub fn tolerate_migrations(config: &mut super::ConnectorConfig, is_schedule_optional: bool) {
-    (config.kafka.tolerates_missing_columns, config.kafka.schedule.is_optional) = (true, is_schedule_optional);
-}
-
-/// Names an entry of the broker's `declared.topics`. The connector finds that such a topic exists, and so applies its
-/// `topic.creation.*` settings before the first record instead.
-pub fn declare_topic(config: &mut super::ConnectorConfig, topic: &str, partitions: Option<i32>) {
-    config.kafka.declared_topics.insert(topic.to_owned(), partitions);
 }
 
 type Row = Setting<KafkaOptions, ConfigError>;
@@ -98,12 +55,6 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
         "with on.partitions.changed=allow, the partitions for a captured table's keys: all current ones, or those that the topic had at first"),
     Row::new("max.routed.partitions", routed_partitions(), "800", field!(routed_partitions_max),
         "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; such a row becomes a dead letter with on.error=dead-letter, and otherwise fails the connector"),
-    Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
-        "the time after their publication at which the process deletes outbox rows"),
-    Row::new("on.gap", choice(&[("stop", false), ("recover", true)]).verbatim(), "recover", field!(may_recover),
-        "the action after a lost slot or a replaced server; recover publishes the missed rows from the outbox table, and needs delivery=exactly-once"),
-    Row::new("undone.events", choice(&[("deliver", false), ("skip", true)]), "skip", field!(skips_undone),
-        "what subscriptions do with published events whose transactions the database has lost in a failover or a restore"),
 ]);
 
 /// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit
@@ -126,13 +77,6 @@ fn transaction_timeout() -> Parser<Duration> {
     within::<u64>(1000, i32::MAX.into()).kind(Int).expecting("1000 or more").reporting("1000 to 2147483647").duration(1)
 }
 
-fn retention() -> Parser<Option<Duration>> {
-    Parser::new(Long, "1000 or more, or -1 for never", |text| match text.trim().parse::<i64>().ok()? {
-        -1 => Some(None),
-        millis => (millis >= 1000).then(|| Some(Duration::from_millis(millis.unsigned_abs()))),
-    })
-}
-
 fn routed_partitions() -> Parser<Option<usize>> {
     pillion_settings::number(0..=i32::MAX.into()).expecting("a number of partitions, or -1 for no limit").or_none("-1")
 }
@@ -145,31 +89,16 @@ fn idle_time() -> Parser<Option<Duration>> {
 
 impl Default for KafkaOptions {
     fn default() -> KafkaOptions {
-        SETTINGS.with_defaults(CONVERTERS.with_defaults(KafkaOptions {
-            key_converter: Converter::default(),
-            value_converter: Converter::default(),
-            debezium: None,
-            table_autocreate: None,
-            shared_outboxes: None,
+        SETTINGS.with_defaults(KafkaOptions {
             progress_topic_prefix: String::new(),
             max_request_size: None,
             transaction_timeout: Duration::ZERO,
             connections_max_idle: None,
             compression: Compression::None,
-            leadership: None,
-            outbox_retention: None,
             keeps_original_partitions: false,
             declared_topics: Default::default(),
             routed_partitions_max: None,
-            may_recover: false,
-            skips_undone: false,
-            undone_since_ms: None,
-            configured: Vec::new(),
-            connector_name: None,
-            has_named_slot: false,
-            tolerates_missing_columns: false,
-            schedule: ScheduleOptions::default(),
-        }))
+        })
     }
 }
 

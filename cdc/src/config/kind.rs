@@ -54,7 +54,7 @@ impl ConnectorConfig {
         }
         let before = Defaults::of(&self.capture);
         let outcome = self.capture.set(name, value)?;
-        let (after, is_given) = (Defaults::of(&self.capture), |name| self.capture.given.0.contains(name));
+        let (after, is_given) = (Defaults::of(&self.capture), |name| self.given.0.contains(name));
         follow(&mut self.slot, is_given("slot.name"), before.slot, after.slot);
         follow(&mut self.publication, is_given("publication.name"), before.publication, after.publication);
         follow(&mut self.tables, is_given("table.include.list"), before.tables, after.tables);
@@ -70,7 +70,7 @@ impl ConnectorConfig {
             value: value.to_owned(),
             reason: reason.to_owned(),
         };
-        let given = self.capture.given.0.iter();
+        let given = self.given.0.iter();
         if !self.capture.is_enabled() {
             let misplaced = |name: &String| {
                 let fix = if name == "snapshot.mode" { "use snapshot" } else { "set capture=tables, or remove it" };

@@ -16,7 +16,7 @@ impl ConnectorConfig {
         for (name, limit) in
             [("max.row.bytes", &mut self.row_bytes_max), ("max.bytes.in.flight", &mut self.bytes_in_flight_max)]
         {
-            if !self.capture.given.0.contains(name) {
+            if !self.given.0.contains(name) {
                 *limit = share.min(*limit);
             }
         }

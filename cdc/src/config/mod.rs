@@ -1,5 +1,7 @@
 //! The connector's configuration, typed; option names are Debezium's and Kafka's where they have one.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use pillion_client::{SecurityConfig, SecurityError};
@@ -9,12 +11,13 @@ use crate::capture::CaptureOptions;
 use crate::catalog::Source;
 use crate::postgres::{Lsn, PostgresUrl, TableName, TableNameError};
 use crate::router::{OptionError, Router, RouterOptions, TopicRouteError};
-use crate::status::Status;
 
 mod debezium;
+mod deployment;
 mod kafka;
 mod kind;
 mod memory;
+mod recovery;
 mod rows;
 mod schedule;
 mod source;
@@ -23,15 +26,15 @@ mod tables;
 mod tests;
 mod topic_creation;
 
-pub use debezium::{
-    Autocreate, DebeziumOutbox, is_from_debezium, set_autocreate, share_publication, unknown_converters,
-};
-pub use kafka::{KafkaOptions, declare_topic, set_connector_name, tolerate_migrations};
+pub use debezium::{Autocreate, Converters, DebeziumOutbox};
+pub use deployment::Deployment;
+pub use kafka::KafkaOptions;
+pub use recovery::RecoveryOptions;
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
-pub use schedule::schedule_table;
+pub use schedule::ScheduleOptions;
 pub use source::{SnapshotMode, SourceMode, SourceOptions};
-pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings, allow_fewer_replicas, topic_configs};
+pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings};
 
 /// What is promised about a row that was sent when something failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -106,6 +109,25 @@ pub struct ConnectorConfig {
     pub client_id: String,
     /// Request size, timeouts and the prefix of the progress topic.
     pub kafka: KafkaOptions,
+    /// Scheduled events.
+    pub schedule: ScheduleOptions,
+    /// `outbox.retention.ms`: the time after their publication at which rows are deleted. `None` keeps them.
+    pub outbox_retention: Option<Duration>,
+    /// The recovery from a lost slot or a replaced server.
+    pub recovery: RecoveryOptions,
+    /// The connector's place among the others of its configuration.
+    pub deployment: Deployment,
+    /// The facts of an outbox connector's Debezium file, if it has one.
+    pub debezium: Option<DebeziumOutbox>,
+    /// `publication.autocreate.mode` in the Debezium file of a table connector.
+    pub table_autocreate: Option<Autocreate>,
+    /// Whether `on.error` applies to a row that lacks a column, as in `pillion dev`. In production a wrong setting must not
+    /// divert every row.
+    pub tolerates_missing_columns: bool,
+    /// `key.converter` and `value.converter`.
+    pub converters: Converters,
+    /// The keys that were set.
+    pub given: GivenKeys,
     /// The router's options.
     pub router: RouterOptions,
     /// `topic.creation.*`: how topics are made that are missing. Default: as the broker makes them.
@@ -144,8 +166,17 @@ pub struct ConnectorConfig {
     /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
     /// unless told otherwise.
     pub row_bytes_max: usize,
-    /// Where the connector shows how it is doing; keep a clone.
-    pub status: Status,
+}
+
+/// The names of all options that were set on the connector, without salts. They distinguish a given value from a default.
+#[derive(Clone, Default)]
+pub struct GivenKeys(BTreeSet<String>);
+
+impl fmt::Debug for GivenKeys {
+    /// Omits the names, so that equal settings print equally however they were set.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 /// Something about the configuration that cannot be.
@@ -196,6 +227,15 @@ impl ConnectorConfig {
             security: SecurityConfig::default(),
             client_id: String::new(),
             kafka: KafkaOptions::default(),
+            schedule: ScheduleOptions::default(),
+            outbox_retention: None,
+            recovery: RecoveryOptions::default(),
+            deployment: Deployment::default(),
+            debezium: None,
+            table_autocreate: None,
+            tolerates_missing_columns: false,
+            converters: Converters::default(),
+            given: GivenKeys::default(),
             router: RouterOptions::default(),
             topic_creation: TopicCreation::default(),
             on_partitions_changed: OnPartitionsChanged::default(),
@@ -210,7 +250,6 @@ impl ConnectorConfig {
             bytes_in_flight_max: 0,
             commit_interval: Duration::ZERO,
             row_bytes_max: 0,
-            status: Status::default(),
         });
         ConnectorConfig { bootstrap_servers, ..defaults }
     }
@@ -222,7 +261,7 @@ impl ConnectorConfig {
     /// [`ConfigError`] when the name is unknown or the value impossible.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         self.set_option(name, value)?;
-        self.capture.given.0.insert(CaptureOptions::redacted_key(name).into_owned());
+        self.given.0.insert(CaptureOptions::redacted_key(name).into_owned());
         Ok(())
     }
 
@@ -252,10 +291,10 @@ impl ConnectorConfig {
 
     /// Whether a gap is filled without an operator. A recovery needs the progress that only exactly-once delivery stores.
     pub fn recovers(&self) -> bool {
-        self.kafka.may_recover && self.delivery == Delivery::ExactlyOnce
+        self.recovery.is_automatic && self.delivery == Delivery::ExactlyOnce
     }
 
-    /// What [`crate::outbox`] and [`crate::checks`] need to know.
+    /// The tables, the publication and the slot that the connector reads.
     pub fn source(&self) -> Source {
         Source { tables: self.tables.clone(), publication: self.publication.clone(), slot: self.slot.clone() }
     }
@@ -276,13 +315,13 @@ impl ConnectorConfig {
             false => "expected at least one outbox table",
         };
         require(!self.tables.is_empty(), "table.include.list", &"", expected);
-        let is_pruned = self.kafka.outbox_retention.is_some() && !self.capture.is_enabled();
+        let is_pruned = self.outbox_retention.is_some() && !self.capture.is_enabled();
         let reason = "outbox.retention.ms would delete the skipped rows; use dead-letter";
         require(!is_pruned || self.on_error != OnError::Skip, "on.error", &"skip", reason);
         let reason = "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune --older-than 7d` instead";
         require(!is_pruned || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
         let reason = "on.gap=recover needs the stored progress of exactly-once";
-        let asks_for_recovery = self.kafka.may_recover && self.capture.given.0.contains("on.gap");
+        let asks_for_recovery = self.recovery.is_automatic && self.given.0.contains("on.gap");
         require(!asks_for_recovery || self.recovers(), "delivery", &"at-least-once", reason);
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.

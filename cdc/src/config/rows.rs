@@ -1,11 +1,13 @@
 //! The table of the connector's settings. The router, table capture, and TLS and SASL have tables of their own.
 
+use std::time::Duration;
+
 use pillion_settings::Kind::{Int, List, Long, Text};
 use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 
 use super::{
-    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, debezium, kafka, schedule, source,
-    tables,
+    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, debezium, kafka, recovery,
+    schedule, source, tables,
 };
 use crate::postgres::Lsn;
 use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
@@ -35,6 +37,9 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
     Row::new("client.id", text("text").verbatim(), "pillion-cdc", field!(client_id),
         "the client id that the connector sends to the cluster"),
 ], kafka::SETTINGS.nested(field!(kafka)), vec![
+    Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
+        "the time after their publication at which the process deletes outbox rows"),
+], recovery::SETTINGS.nested(field!(recovery)), vec![
     Row::checked("topic.creation.groups", text("names").kind(List), "",
         "groups of topics with their own creation settings, as in Kafka Connect (KIP-158)"),
     Row::checked("topic.creation.default.partitions", text(COUNT).kind(Int), "-1",
@@ -63,12 +68,12 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
 ], source::MODES.nested(field!(source_options)), vec![
     Row::new("commit.interval.ms", within::<u64>(0, 1000).duration(1), "2", field!(commit_interval),
         "the minimum time between two Kafka transaction commits, which limits disk syncs; with the process's own broker, it applies only if it is set"),
-], source::POLLING.nested(field!(source_options)), schedule::SETTINGS.nested(field!(kafka.schedule)), vec![
+], source::POLLING.nested(field!(source_options)), schedule::SETTINGS.nested(field!(schedule)), vec![
     Row::new("max.bytes.in.flight", bytes(), "8388608", field!(bytes_in_flight_max),
         "the maximum number of bytes sent but not yet acknowledged, which bounds memory use"),
     Row::new("max.row.bytes", within(1024, 1 << 30), "16777216", field!(row_bytes_max),
         "the maximum size of a row in bytes; on.error applies to a larger row"),
-], debezium::CONVERTERS.nested(field!(kafka))].into_iter().flatten().collect());
+], debezium::CONVERTERS.nested(field!(converters))].into_iter().flatten().collect());
 
 /// The settings of the connector and of its router, in the order of the manual.
 pub fn connector_settings() -> impl Iterator<Item = &'static Description> {
@@ -96,6 +101,13 @@ pub(super) fn unparsable(row: &Description, value: &str) -> ConfigError {
 pub(super) fn problem(row: &Row, config: &ConnectorConfig) -> Option<ConfigError> {
     let value = row.invalid_value(config)?;
     Some(ConfigError::Value { name: row.name, value, reason: format!("expected {}", row.reported()) })
+}
+
+fn retention() -> Parser<Option<Duration>> {
+    Parser::new(Long, "1000 or more, or -1 for never", |text| match text.trim().parse::<i64>().ok()? {
+        -1 => Some(None),
+        millis => (millis >= 1000).then(|| Some(Duration::from_millis(millis.unsigned_abs()))),
+    })
 }
 
 /// A long whose range `validate` checks.

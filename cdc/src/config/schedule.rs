@@ -10,13 +10,15 @@ use super::{ConfigError, ConnectorConfig};
 use crate::catalog::is_named;
 use crate::postgres::TableName;
 
+/// The settings of scheduled events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ScheduleOptions {
-    pub(crate) table: Option<TableName>,
+pub struct ScheduleOptions {
+    /// `schedule.table`.
+    pub table: Option<TableName>,
     pub(crate) outbox: Option<TableName>,
     pub(crate) poll_interval: Duration,
     /// Whether a missing table counts as an empty one.
-    pub(crate) is_optional: bool,
+    pub is_optional: bool,
     /// Whether an isolated service owns the table, which is then reported and never queried.
     pub(crate) is_untrusted: bool,
 }
@@ -50,13 +52,8 @@ impl Default for ScheduleOptions {
     }
 }
 
-/// The value of `schedule.table`.
-pub fn schedule_table(config: &ConnectorConfig) -> Option<&TableName> {
-    config.kafka.schedule.table.as_ref()
-}
-
 pub(super) fn problem(config: &ConnectorConfig) -> Option<ConfigError> {
-    let table = config.kafka.schedule.table.as_ref().filter(|table| is_named(&config.tables, table))?;
+    let table = config.schedule.table.as_ref().filter(|table| is_named(&config.tables, table))?;
     let reason = "table.include.list names it too, so its events would be published at once; remove it there";
     Some(ConfigError::Value { name: "schedule.table", value: table.to_string(), reason: reason.to_owned() })
 }

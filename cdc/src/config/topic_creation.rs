@@ -81,16 +81,6 @@ pub struct TopicCreation {
     pub(crate) allows_fewer_replicas: bool,
 }
 
-/// Lets a pillion broker with fewer members than the replication factor create the topics with one replica on each member.
-pub fn allow_fewer_replicas(creation: &mut TopicCreation) {
-    creation.allows_fewer_replicas = true;
-}
-
-/// The name and the topic configs of each group.
-pub fn topic_configs(creation: &TopicCreation) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
-    creation.groups.iter().map(|(name, group)| (name.as_str(), &group.configs))
-}
-
 /// What a topic is made with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicSettings {
@@ -170,6 +160,16 @@ impl TopicCreation {
         let mut configs = self.groups.get(DEFAULT).map(|group| group.configs.clone()).unwrap_or_default();
         configs.extend(self.of(topic).configs);
         configs.into_iter().filter(|(name, _)| DURABILITY.contains(&name.as_str())).collect()
+    }
+
+    /// Lets a pillion broker with fewer members than the replication factor create the topics with one replica on each member.
+    pub fn allow_fewer_replicas(&mut self) {
+        self.allows_fewer_replicas = true;
+    }
+
+    /// The name and the topic configs of each group.
+    pub fn topic_configs(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
+        self.groups.iter().map(|(name, group)| (name.as_str(), &group.configs))
     }
 }
 

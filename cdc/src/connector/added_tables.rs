@@ -2,6 +2,7 @@
 
 use crate::catalog::{Catalog, OutboxTable, Selector};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::profile::LOOKUP;
 use crate::postgres::{Control, ControlError, TableName, ask};
 use crate::progress::anchor::Anchor;
@@ -10,13 +11,13 @@ use crate::source::stored::{TransactionIds, widen};
 
 /// Records a gap for each table that the settings have gained since the stored mark, and that has earlier rows. It must
 /// precede [`set_mark`](super::start::set_mark), which forgets the former settings.
-pub(super) async fn report_earlier_rows(config: &ConnectorConfig) -> Result<(), ControlError> {
+pub(super) async fn report_earlier_rows(config: &Connector) -> Result<(), ControlError> {
     let progress = config.status.progress();
     let Some(mark) = progress.mark().filter(|mark| mark.scope != super::start::mark_scope(config)) else {
         return Ok(());
     };
     // `pillion dev` republishes such rows by itself.
-    if config.kafka.tolerates_missing_columns {
+    if config.tolerates_missing_columns {
         return Ok(());
     }
     let control = Control::connect(&config.postgres).await?;
@@ -66,8 +67,8 @@ pub(super) async fn cause_of_skipped_rows(
     oid: u32,
     table: &TableName,
 ) -> Result<Option<String>, ControlError> {
-    let is_configured = config.kafka.configured.iter().any(|(_, tables)| Selector::new(tables).matches(table));
-    if is_configured || config.kafka.tolerates_missing_columns || !config.publication.starts_with("pillion") {
+    let is_configured = config.deployment.configured.iter().any(|(_, tables)| Selector::new(tables).matches(table));
+    if is_configured || config.tolerates_missing_columns || !config.publication.starts_with("pillion") {
         return Ok(None);
     }
     // A publication of deletes also serves a table connector, and another slot may read this one.

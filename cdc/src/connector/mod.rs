@@ -16,7 +16,7 @@
 mod added_tables;
 mod error;
 mod former_owner;
-pub(crate) mod recovery;
+pub mod recovery;
 mod refusals;
 mod relay;
 pub(crate) mod renaming;
@@ -32,7 +32,8 @@ mod waiting;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{ConnectorConfig, SourceMode};
+use crate::config::SourceMode;
+use crate::handle::Connector;
 use crate::publish::{Cluster, KafkaCluster};
 use crate::schedule;
 use crate::source::polling::PollingSource;
@@ -42,19 +43,15 @@ use crate::source::snapshot::SnapshotSource;
 pub use error::ConnectorError;
 pub use row::RowPosition;
 
-/// The connector for outbox tables or, with `capture=tables`, for ordinary tables.
-#[derive(Debug, Clone, Copy)]
-pub struct Connector;
-
 impl Connector {
     /// Publishes to the cluster at `bootstrap_servers` what is committed to the outbox tables, until `cancelled`; then
     /// waits a few seconds at most for what is on its way, confirms it and leaves.
     ///
     /// # Errors
     /// [`ConnectorError`] for what does not pass by itself. A server that is away is waited for.
-    pub async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
-        let cluster = KafkaCluster::new(&config);
-        Connector::run_with(config, cluster, cancelled).await
+    pub async fn run(self, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+        let cluster = KafkaCluster::of(&self);
+        self.run_with(cluster, cancelled).await
     }
 
     /// [`run`](Self::run) on a thread of its own, with an event loop of its own: hundreds of wake-ups a second fewer
@@ -63,8 +60,8 @@ impl Connector {
     ///
     /// # Errors
     /// As [`run`](Self::run), and [`ConnectorError::Thread`].
-    pub async fn run_on_thread(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
-        thread::run(config, cancelled).await
+    pub async fn run_on_thread(self, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+        thread::run(self, cancelled).await
     }
 
     /// [`run_on_thread`](Self::run_on_thread) in a member of the replica set named `replica_set`. `leadership` holds the
@@ -74,51 +71,43 @@ impl Connector {
     /// # Errors
     /// As [`run_on_thread`](Self::run_on_thread).
     pub async fn run_while_leader(
-        config: ConnectorConfig,
+        self,
         replica_set: &str,
         leadership: watch::Receiver<Option<i32>>,
         cancelled: CancellationToken,
     ) -> Result<(), ConnectorError> {
-        thread::replica_set::supervise(config, replica_set, leadership, cancelled).await
+        thread::replica_set::supervise(self, replica_set, leadership, cancelled).await
     }
 
     /// [`run`](Self::run), publishing to `cluster` instead.
     ///
     /// # Errors
     /// As [`run`](Self::run).
-    pub async fn run_with<C: Cluster>(
-        config: ConnectorConfig,
-        cluster: C,
-        cancelled: CancellationToken,
-    ) -> Result<(), ConnectorError> {
-        let scheduler = schedule::run(&config);
+    pub async fn run_with<C: Cluster>(self, cluster: C, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+        let scheduler = schedule::run(&self);
         tokio::select! {
             biased;
-            outcome = Box::pin(Connector::publish(config, cluster, cancelled)) => outcome,
+            outcome = Box::pin(self.publish(cluster, cancelled)) => outcome,
             never = scheduler => match never {},
         }
     }
 
     /// [`run_with`](Self::run_with), without releasing scheduled events.
-    async fn publish<C: Cluster>(
-        config: ConnectorConfig,
-        cluster: C,
-        cancelled: CancellationToken,
-    ) -> Result<(), ConnectorError> {
-        config.validate().map_err(ConnectorError::Config)?;
-        if config.capture.is_enabled() {
-            let source = PostgresSource::new(&config);
-            return run::run(config, source, &cluster, cancelled).await;
+    async fn publish<C: Cluster>(self, cluster: C, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+        self.validate().map_err(ConnectorError::Config)?;
+        if self.capture.is_enabled() {
+            let source = PostgresSource::new(&self);
+            return run::run(self, source, &cluster, cancelled).await;
         }
-        if config.source_options.mode == SourceMode::Polling {
-            let source = PollingSource::new(&config);
-            return run::run(config, source, &cluster, cancelled).await;
+        if self.source_options.mode == SourceMode::Polling {
+            let source = PollingSource::new(&self);
+            return run::run(self, source, &cluster, cancelled).await;
         }
-        if config.recovers() {
-            return Box::pin(recovery::unattended::run(config, &cluster, cancelled)).await;
+        if self.recovers() {
+            return Box::pin(recovery::unattended::run(self, &cluster, cancelled)).await;
         }
         // Also without `snapshot=initial`: a snapshot that was interrupted is always finished.
-        let source = SnapshotSource::new(&config);
-        run::run(config, source, &cluster, cancelled).await
+        let source = SnapshotSource::new(&self);
+        run::run(self, source, &cluster, cancelled).await
     }
 }

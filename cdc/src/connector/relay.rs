@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
+use pillion_trace_context::conventions::CONNECTOR_ATTRIBUTE;
 use pillion_trace_context::conventions::{self, operation_type};
-use pillion_trace_context::internal::CONNECTOR_ATTRIBUTE;
 use pillion_trace_context::telemetry::{self, RecordTracer, RecordTracerProvider};
 use pillion_trace_context::{TraceContext, causes};
 

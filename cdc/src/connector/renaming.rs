@@ -4,6 +4,7 @@
 
 use crate::catalog::Selector;
 use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, TableName};
 use crate::progress::SourceName;
 use crate::publish::{Cluster, PublishError};
@@ -31,12 +32,7 @@ const SLOTS: &str = "SELECT slot_name::text, active, pubname::text, puballtables
 /// Tells the connectors of one configuration about each other, which turns the check on.
 pub fn introduce(connectors: Vec<&mut ConnectorConfig>) {
     let all = Vec::from_iter(connectors.iter().map(|config| (config.slot.clone(), config.tables.clone())));
-    connectors.into_iter().for_each(|config| config.kafka.configured.clone_from(&all));
-}
-
-/// Records that `slot.name` is set, so that it does not follow the connector's section.
-pub fn mark_slot_as_named(config: &mut ConnectorConfig) {
-    config.kafka.has_named_slot = true;
+    connectors.into_iter().for_each(|config| config.deployment.configured.clone_from(&all));
 }
 
 /// The reason not to create the connector's slot or publication, as far as the database alone shows one.
@@ -53,7 +49,7 @@ pub async fn former_connector(config: &ConnectorConfig) -> Result<Option<String>
 }
 
 /// Fails the first start of a connector whose tables another slot has published to the same cluster, or has yet to publish.
-pub(super) async fn check(config: &ConnectorConfig, cluster: &impl Cluster) -> Result<(), ReplicationError> {
+pub(super) async fn check(config: &Connector, cluster: &impl Cluster) -> Result<(), ReplicationError> {
     if !applies(config) || config.status.snapshot().sessions > 0 {
         return Ok(());
     }
@@ -77,7 +73,7 @@ pub(super) async fn check(config: &ConnectorConfig, cluster: &impl Cluster) -> R
     };
     // An active slot may be the former process's in a rolling update, or a neighbour's that reads only some of its tables.
     let may_be_former = |slot: &&Slot| !slot.is_active || !(slot.has_new_publication || slot.is_for_all_tables);
-    let lacks_default_slot = !config.kafka.has_named_slot && slots.iter().all(|slot| slot.name != config.slot);
+    let lacks_default_slot = !config.deployment.has_named_slot && slots.iter().all(|slot| slot.name != config.slot);
     for slot in slots.iter().filter(may_be_former) {
         let has_never_run = lacks_default_slot && slot.is_unread_default;
         if let Some(refusal) = slot.refusal(config)
@@ -95,8 +91,8 @@ pub(super) async fn check(config: &ConnectorConfig, cluster: &impl Cluster) -> R
 /// A polling connector without progress refuses a table with rows by itself. A Debezium file's names do not depend
 /// on its section, and several services may share its publication.
 pub(crate) fn applies(config: &ConnectorConfig) -> bool {
-    !config.kafka.configured.is_empty()
-        && config.kafka.debezium.is_none()
+    !config.deployment.configured.is_empty()
+        && config.debezium.is_none()
         && !config.adopt_slot
         && config.source_options.mode != SourceMode::Polling
 }
@@ -135,13 +131,13 @@ async fn read_slots(control: &Control, config: &ConnectorConfig) -> Result<Vec<S
 
 impl Slot {
     fn configured_tables<'a>(&self, config: &'a ConnectorConfig) -> Option<&'a [TableName]> {
-        config.kafka.configured.iter().find(|(slot, _)| *slot == self.name).map(|(_, tables)| &tables[..])
+        config.deployment.configured.iter().find(|(slot, _)| *slot == self.name).map(|(_, tables)| &tables[..])
     }
 
     fn refusal(&self, config: &ConnectorConfig) -> Option<String> {
         let (Self { name, publication, .. }, own) = (self, Selector::new(&config.tables));
         // Naming another slot asks for a new stream, unless `on.gap=recover` asks for every row.
-        if *name != config.slot && config.kafka.has_named_slot && !config.recovers() {
+        if *name != config.slot && config.deployment.has_named_slot && !config.recovers() {
             return None;
         }
         let is_same_kind = self.has_deletes == config.capture.is_enabled() || *publication == config.publication;

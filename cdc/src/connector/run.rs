@@ -5,16 +5,16 @@ use std::time::Duration;
 use pillion_trace_context::causes;
 use tokio_util::sync::CancellationToken;
 
-use super::added_tables;
 use super::error::{ConnectorError, Ended};
 use super::former_owner::{self, StreamPlace};
 use super::refusals::Refusals;
 use super::relay::Relay;
-use super::start;
 use super::stream::{Beginning, Stream, Via};
 use super::waiting::Waiting;
+use super::{added_tables, start};
 use crate::capture::snapshot;
-use crate::config::{ConnectorConfig, Delivery, OnError, SnapshotMode};
+use crate::config::{Delivery, OnError, SnapshotMode};
+use crate::handle::Connector;
 use crate::postgres::{Lsn, ServerIdentity, pace};
 use crate::progress::{Progress, SourceName, StartError};
 use crate::publish::{Cluster, PublishError, Publisher};
@@ -37,7 +37,7 @@ const REFUSED_SESSIONS_MAX: u32 = 2;
 
 /// What lasts longer than a session.
 struct Engine<'a, S: ReplicationSource, C: Cluster> {
-    config: ConnectorConfig,
+    config: Connector,
     source: S,
     cluster: &'a C,
     cancelled: CancellationToken,
@@ -72,7 +72,7 @@ struct TakenOver<P> {
 }
 
 pub(super) async fn run<S: ReplicationSource, C: Cluster>(
-    mut config: ConnectorConfig,
+    mut config: Connector,
     source: S,
     cluster: &C,
     cancelled: CancellationToken,
@@ -113,7 +113,7 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
 
 impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     async fn sessions(&mut self, router: &Router) -> Result<(), ConnectorError> {
-        let name = self.config.kafka.connector_name.as_deref();
+        let name = self.config.deployment.connector_name.as_deref();
         let relay = Relay::new(name, &self.config.client_id, &self.config.bootstrap_servers);
         let config = self.config.clone();
         let via = Via { config: &config, router, relay: &relay };

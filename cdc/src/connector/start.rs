@@ -6,6 +6,7 @@
 use md5::{Digest, Md5};
 
 use crate::config::{ConfigError, ConnectorConfig, Delivery, OnError, SnapshotMode, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::{Lsn, ServerIdentity};
 use crate::progress::mark::Mark;
 use crate::progress::{self, Choices, Progress, SourceName, StartError};
@@ -62,7 +63,7 @@ pub(crate) fn accepted_gap(
         ));
     }
     // `pillion dev` adopts the slot of a recreated database by itself, and republishes its rows.
-    if choices(config) == Choices::default() || config.kafka.tolerates_missing_columns {
+    if choices(config) == Choices::default() || config.tolerates_missing_columns {
         return None;
     }
     let strict = ConnectorConfig { adopt_slot: false, accept_timeline: false, ..config.clone() };
@@ -85,12 +86,7 @@ pub(crate) fn accepted_gap(
 }
 
 /// Keeps the mark if a session that starts at `published` continues exactly where `stored` ended, or else begins a new one.
-pub(crate) fn set_mark(
-    config: &ConnectorConfig,
-    server: &ServerIdentity,
-    stored: Option<&Progress>,
-    published: &Progress,
-) {
+pub(crate) fn set_mark(config: &Connector, server: &ServerIdentity, stored: Option<&Progress>, published: &Progress) {
     let headers = config.status.progress();
     if config.on_error == OnError::Skip || config.delivery == Delivery::AtLeastOnce || config.capture.is_enabled() {
         return headers.started_without_mark();

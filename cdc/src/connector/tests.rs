@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{ConnectorError, run};
 use crate::config::{ConnectorConfig, Delivery, OnError};
+use crate::handle::Connector;
 use crate::postgres::Lsn;
 use crate::postgres::pgoutput::{Cell, Column, Message, Operation, Relation};
 use crate::publish::scripted::{ScriptedCluster, Verdict};
@@ -69,7 +70,7 @@ struct Running {
     cancelled: CancellationToken,
     record: Arc<Mutex<Record>>,
     cluster: ScriptedCluster,
-    config: ConnectorConfig,
+    config: Connector,
 }
 
 fn start(
@@ -78,7 +79,7 @@ fn start(
     adjust: impl FnOnce(&mut ConnectorConfig),
 ) -> Running {
     let postgres = "postgresql://me@localhost/shop".parse().unwrap();
-    let mut config = ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]);
+    let mut config = Connector::new(ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]));
     config.delivery = Delivery::AtLeastOnce;
     adjust(&mut config);
     let source = ScriptedSource::new(sessions);
@@ -310,7 +311,7 @@ async fn a_refusal_is_final_only_once_a_new_session_is_refused_too() {
 async fn a_broker_that_does_not_answer_is_said_before_its_timeout() {
     let source = ScriptedSource::new(vec![Ok(Vec::new())]);
     let postgres = "postgresql://me@localhost/shop".parse().unwrap();
-    let config = ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]);
+    let config = Connector::new(ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]));
     let (status, cancelled) = (config.status.clone(), CancellationToken::new());
     let cluster = ScriptedCluster { is_away: true, ..ScriptedCluster::default() };
     let task = spawn(config, source, cluster, cancelled.clone());
@@ -335,7 +336,7 @@ async fn what_will_not_pass_stops_at_once() {
 }
 
 fn spawn(
-    config: ConnectorConfig,
+    config: Connector,
     source: crate::source::scripted::ScriptedSource,
     cluster: crate::publish::scripted::ScriptedCluster,
     cancelled: CancellationToken,

@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::Connector;
 use super::error::ConnectorError;
 use super::recovery::rewind;
-use crate::config::{ConnectorConfig, OnFailure};
+use crate::config::OnFailure;
+use crate::handle::Connector;
 use crate::postgres::pace;
 use crate::publish::KafkaCluster;
 
@@ -23,12 +23,12 @@ use crate::publish::KafkaCluster;
 const STACK_BYTES: usize = 8 << 20;
 
 /// [`Connector::run_on_thread`].
-pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+pub(super) async fn run(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     suspension::supervise(config, cancelled).await
 }
 
 /// Runs the connector until it is cancelled, or until it fails with `on.failure=stop`.
-async fn run_until_ended(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+async fn run_until_ended(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     match config.on_failure {
         OnFailure::Stop => attempt(config, &cancelled).await,
         OnFailure::Pause => {
@@ -39,7 +39,7 @@ async fn run_until_ended(config: ConnectorConfig, cancelled: CancellationToken) 
 }
 
 /// Runs the connector once. Its event loop ends with it, so a failed attempt leaves no task or connection behind.
-async fn attempt(config: ConnectorConfig, cancelled: &CancellationToken) -> Result<(), ConnectorError> {
+async fn attempt(config: Connector, cancelled: &CancellationToken) -> Result<(), ConnectorError> {
     let cancelled = cancelled.child_token();
     let _cancels = cancelled.clone().drop_guard();
     let end = start(config, cancelled)?;
@@ -48,15 +48,15 @@ async fn attempt(config: ConnectorConfig, cancelled: &CancellationToken) -> Resu
 
 /// Not `async`: so the connector is compiled with this crate, and as that is optimised, not with whoever awaits it.
 fn start(
-    config: ConnectorConfig,
+    config: Connector,
     cancelled: CancellationToken,
 ) -> Result<oneshot::Receiver<Result<(), ConnectorError>>, ConnectorError> {
     let (ended, end) = oneshot::channel();
     let dispatch = tracing::dispatcher::get_default(Clone::clone);
     let is_unix_socket = config.postgres.is_unix_socket();
     let work = async move {
-        let cluster = KafkaCluster::new(&config);
-        let outcome = Connector::publish(config.clone(), cluster, cancelled.clone()).await;
+        let cluster = KafkaCluster::of(&config);
+        let outcome = config.clone().publish(cluster, cancelled.clone()).await;
         if let Err(error) = &outcome {
             cancelled.run_until_cancelled(Box::pin(rewind::examine(&config, error))).await;
         }
@@ -85,6 +85,7 @@ fn event_loop(is_unix_socket: bool) -> std::io::Result<Runtime> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::ConnectorConfig;
 
     #[tokio::test]
     async fn a_failure_during_shutdown_follows_on_failure() {
@@ -92,7 +93,7 @@ mod tests {
         cancelled.cancel();
         for (on_failure, succeeds) in [(OnFailure::Pause, true), (OnFailure::Stop, false)] {
             let valid = ConnectorConfig::new("postgresql://shop@localhost/shop".parse().unwrap(), Vec::new());
-            let config = ConnectorConfig { on_failure, slot: "not a name".to_owned(), ..valid };
+            let config = Connector::new(ConnectorConfig { on_failure, slot: "not a name".to_owned(), ..valid });
             assert_eq!(run_until_ended(config, cancelled.clone()).await.is_ok(), succeeds);
         }
     }

@@ -53,7 +53,7 @@ pub(crate) async fn at_start(
     let mut missing = Vec::new();
     for failure in check(catalog, config) {
         if let CheckFailure::Column(error) | CheckFailure::ColumnNotPublished { error, .. } = &failure
-            && !config.kafka.tolerates_missing_columns
+            && !config.tolerates_missing_columns
             && !may_have_backlog(client, config, &error.column).await?
         {
             missing.push(failure);

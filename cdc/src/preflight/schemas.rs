@@ -42,8 +42,8 @@ pub(crate) async fn differences(
     catalog: &Catalog,
 ) -> Result<Vec<CheckFailure>, ControlError> {
     let (router, placements, mut failures) = (&config.router, config.router.placements(), Vec::new());
-    let key = config.kafka.key_converter.is_json.then_some("key.converter");
-    let value = config.kafka.value_converter.is_json.then_some("value.converter");
+    let key = config.converters.key.is_json.then_some("key.converter");
+    let value = config.converters.value.is_json.then_some("value.converter");
     let (options, written) = (Vec::from_iter(config.column_options()), config.combined_column_options());
     if key.or(value).is_none() && options.is_empty() {
         return Ok(failures);

@@ -20,7 +20,8 @@ use thiserror::Error;
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 
-pub(crate) use kafka::{KafkaCluster, authorship, creation::create_topic, inspection, predecessor, progress_topic};
+pub(crate) use kafka::{KafkaCluster, creation::create_topic, predecessor, progress_topic};
+pub use kafka::{authorship, inspection};
 
 /// Where a record was stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,11 +6,11 @@ use pillion_trace_context::causes;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, TableName, ask};
 use crate::router::TopicRoute;
-use crate::status::schedule_tables;
 
 /// A scheduled event without its payload. Its texts are users' data, and are shortened.
 #[derive(Debug, Deserialize, Serialize)]
@@ -40,8 +40,8 @@ pub struct Timer {
 ///
 /// # Errors
 /// If a table cannot be read.
-pub async fn timers(config: &ConnectorConfig, key: &str, limit: usize) -> Result<Vec<Timer>, String> {
-    let tables = schedule_tables(&config.status);
+pub async fn timers(config: &Connector, key: &str, limit: usize) -> Result<Vec<Timer>, String> {
+    let tables = config.status.schedule_tables();
     if tables.is_empty() {
         return Ok(Vec::new());
     }
@@ -49,7 +49,7 @@ pub async fn timers(config: &ConnectorConfig, key: &str, limit: usize) -> Result
     let control = Control::connect(&config.postgres).await.map_err(reason)?;
     let mut timers = Vec::new();
     for status in tables.into_iter().filter(|status| !super::unconfigured::is_refused(status)) {
-        if config.kafka.schedule.is_optional && !exists(control.client(), &status.table).await? {
+        if config.schedule.is_optional && !exists(control.client(), &status.table).await? {
             continue;
         }
         for row in ask(control.client(), &query(config, &status.table, key, limit)).await.map_err(reason)? {

@@ -16,7 +16,7 @@ const WAIT_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Whether other connectors' timers wait for this one. In `pillion dev`, a connector may wait for its table indefinitely.
 pub fn is_awaited_by_timers(config: &ConnectorConfig) -> bool {
-    !config.capture.is_enabled() && !config.kafka.tolerates_missing_columns
+    !config.capture.is_enabled() && !config.tolerates_missing_columns
 }
 
 /// The waits for the connectors that have not caught up. Each lasts until its connector has.

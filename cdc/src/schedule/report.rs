@@ -31,7 +31,7 @@ pub(crate) enum Diagnosis {
 /// When the database cannot be reached.
 pub async fn inspect_schedule(config: &ConnectorConfig) -> Result<Option<ScheduleStatus>, ControlError> {
     let control = Control::connect(&config.postgres).await?;
-    Ok(match &config.kafka.schedule.table {
+    Ok(match &config.schedule.table {
         Some(table) => {
             examine_all(control.client(), config, table).await.into_iter().map(|it| it.0).reduce(ScheduleStatus::plus)
         }
@@ -41,7 +41,7 @@ pub async fn inspect_schedule(config: &ConnectorConfig) -> Result<Option<Schedul
 
 /// Doctor's findings. Only a release runs triggers and constraints, so it relies on the errors that releases have stored.
 pub(crate) async fn diagnose(client: &Client, config: &ConnectorConfig) -> Vec<Diagnosis> {
-    let Some(table) = &config.kafka.schedule.table else {
+    let Some(table) = &config.schedule.table else {
         let Some(status) = unconfigured::find(client, config).await else { return Vec::new() };
         return Vec::from_iter(status.error.map(if status.overdue > OVERDUE {
             Diagnosis::Failed

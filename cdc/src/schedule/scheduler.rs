@@ -13,6 +13,7 @@ use super::release::{self, Released, Rows};
 use super::{reason, report, unconfigured};
 use crate::backoff::Backoff;
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::profile::TIMERS;
 use crate::postgres::{Client, Control, TableName};
 use crate::setup::scheduled::ScheduleError;
@@ -30,15 +31,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const STATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs until it is dropped, which is safe at any time. Without `schedule.table`, it only warns of a forgotten table.
-pub(crate) fn run(config: &ConnectorConfig) -> BoxFuture<'static, Infallible> {
-    let Some(table) = config.kafka.schedule.table.clone() else { return Box::pin(unconfigured::watch(config.clone())) };
+pub(crate) fn run(config: &Connector) -> BoxFuture<'static, Infallible> {
+    let Some(table) = config.schedule.table.clone() else { return Box::pin(unconfigured::watch(config.clone())) };
     let first = Scheduler::new(table, config.clone());
     config.status.set_schedule(vec![first.status.clone()]);
     Box::pin(run_all(config.clone(), vec![first]))
 }
 
 /// The tables take turns on one connection. The first is `schedule.table`, and the others are found by their comments.
-async fn run_all(config: ConnectorConfig, mut all: Vec<Scheduler>) -> Infallible {
+async fn run_all(config: Connector, mut all: Vec<Scheduler>) -> Infallible {
     let (mut connection, mut search_at, mut searched) = (None, Instant::now(), None);
     loop {
         for scheduler in &mut all {
@@ -57,10 +58,9 @@ async fn run_all(config: ConnectorConfig, mut all: Vec<Scheduler>) -> Infallible
                 searched = all[0].quiet;
                 let mut known = all.split_off(1);
                 all.extend(found.into_iter().map(|(table, own)| {
-                    let is_same =
-                        |it: &mut Scheduler| it.status.table == table && it.config.kafka.schedule == own.kafka.schedule;
+                    let is_same = |it: &mut Scheduler| it.status.table == table && it.config.schedule == own.schedule;
                     let same = known.extract_if(.., is_same).next();
-                    same.unwrap_or_else(|| Scheduler::new(table, own))
+                    same.unwrap_or_else(|| Scheduler::new(table, Connector { config: own, ..config.clone() }))
                 }));
             }
             search_at = Instant::now() + SEARCH_INTERVAL;
@@ -77,7 +77,7 @@ async fn connected(connection: Option<Control>, config: &ConnectorConfig) -> Res
 }
 
 struct Scheduler {
-    config: ConnectorConfig,
+    config: Connector,
     status: ScheduleStatus,
     destination: Destination,
     plan: Option<Plan>,
@@ -98,7 +98,7 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(table: TableName, config: ConnectorConfig) -> Self {
+    fn new(table: TableName, config: Connector) -> Self {
         let now = Instant::now();
         Self {
             destination: Destination::new(&config),
@@ -154,7 +154,7 @@ impl Scheduler {
     }
 
     async fn release_if_publishing(&mut self, client: &Client) -> Result<(), ScheduleError> {
-        let (started, poll_interval) = (Instant::now(), self.config.kafka.schedule.poll_interval);
+        let (started, poll_interval) = (Instant::now(), self.config.schedule.poll_interval);
         let (quiet, position) = (self.quiet.take(), self.config.status.source().received());
         if let Some(reason) = self.config.status.not_publishing() {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
@@ -229,7 +229,7 @@ impl Scheduler {
             return Ok(released);
         }
         let missing = "select where to_regclass($1) is null";
-        if self.config.kafka.schedule.is_optional
+        if self.config.schedule.is_optional
             && client.query_opt(missing, &[&self.status.table.quoted()]).await?.is_some()
         {
             return Ok(Released::default());

@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 use super::report;
 use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::{Client, Control, TableName};
 use crate::setup::scheduled::{DESTINATION, MARKER, ScheduleError};
 use crate::status::ScheduleStatus;
@@ -19,7 +20,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const UNTRUSTED: &str = "an isolated service owns";
 
 /// Logs such a table once the connector publishes, and then at intervals. It holds no connection in between.
-pub(super) async fn watch(config: ConnectorConfig) -> Infallible {
+pub(super) async fn watch(config: Connector) -> Infallible {
     while !config.capture.is_enabled() {
         sleep(STATE_INTERVAL).await;
         if config.status.not_publishing().is_some() {
@@ -58,7 +59,7 @@ pub(crate) async fn further_tables(
         }
         Some((table, outbox))
     });
-    let (all, schedule) = (Vec::from_iter(tables), &config.kafka.schedule);
+    let (all, schedule) = (Vec::from_iter(tables), &config.schedule);
     let is_own = |table: &TableName| schedule.table.as_ref() == Some(table);
     let has_own = schedule.is_optional || all.iter().any(|(table, _)| is_own(table));
     let may_be_archive = |outbox: &TableName| {
@@ -68,8 +69,8 @@ pub(crate) async fn further_tables(
         all.iter().filter(|(table, outbox)| selector.matches(outbox) && !is_own(table) && !may_be_archive(outbox));
     let tables = further.cloned().map(|(table, outbox)| {
         let mut config = config.clone();
-        (config.kafka.schedule.outbox, config.kafka.schedule.is_optional) = (Some(outbox), true);
-        config.kafka.schedule.is_untrusted = untrusted.contains(&table);
+        (config.schedule.outbox, config.schedule.is_optional) = (Some(outbox), true);
+        config.schedule.is_untrusted = untrusted.contains(&table);
         (table, config)
     });
     Some(tables.collect())
@@ -77,7 +78,7 @@ pub(crate) async fn further_tables(
 
 /// Refuses a table whose owner's code must not run as pillion's role. Call it before any query of a further table.
 pub(super) fn check_owner(table: &TableName, config: &ConnectorConfig) -> Result<(), ScheduleError> {
-    if !config.kafka.schedule.is_untrusted {
+    if !config.schedule.is_untrusted {
         return Ok(());
     }
     Err(ScheduleError::NotReady(format!(
@@ -97,7 +98,7 @@ pub(super) async fn find(client: &Client, config: &ConnectorConfig) -> Option<Sc
     if let Err(error) = check_owner(&table, &own) {
         return Some(ScheduleStatus { error: Some(error.to_string()), ..ScheduleStatus::new(table) });
     }
-    let outbox = own.kafka.schedule.outbox?;
+    let outbox = own.schedule.outbox?;
     let error = format!(
         "table {table} holds scheduled events for {outbox}, but schedule.table is not set. Set schedule.table={table} for the connector and its commands"
     );

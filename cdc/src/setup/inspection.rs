@@ -53,7 +53,7 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     for table in catalog.unmatched.iter().filter(|entry| !entry.is_pattern()) {
         inspector.new_table(table).await?;
     }
-    if let Some(table) = &config.kafka.schedule.table {
+    if let Some(table) = &config.schedule.table {
         match scheduled::destination(client, config, table, &catalog).await {
             Ok((_, true)) => inspector.found.objects.push((format!("table {table}"), true)),
             Ok((_, false)) => inspector.new_table(table).await?,

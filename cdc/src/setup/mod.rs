@@ -6,12 +6,12 @@
 
 mod capture;
 mod inspection;
-pub(crate) mod notes;
+pub mod notes;
 pub(crate) mod partitions;
 pub(crate) mod publication;
-pub(crate) mod scheduled;
-pub(crate) mod sending;
-pub(crate) mod service;
+pub mod scheduled;
+pub mod sending;
+pub mod service;
 mod slot;
 mod statements;
 

@@ -9,8 +9,8 @@ use crate::preflight::slot;
 
 /// The statement that creates a publication for both an outbox and a table connector. Either may run it first.
 pub(crate) fn shared_statement(config: &ConnectorConfig) -> Option<String> {
-    config.kafka.shared_outboxes.as_ref()?;
-    Some(match config.autocreate().or(config.kafka.table_autocreate) {
+    config.deployment.shared_outboxes.as_ref()?;
+    Some(match config.autocreate().or(config.table_autocreate) {
         Some(Autocreate::AllTables) => statements::create_capture_publication_for_all(&config.publication),
         _ => statements::create_capture_publication(&config.publication),
     })

@@ -42,7 +42,7 @@ impl From<tokio_postgres::Error> for ScheduleError {
 /// # Errors
 /// When the settings do not identify one outbox.
 pub fn schedule_statements(config: &ConnectorConfig, role: Option<&str>) -> Result<Vec<String>, ScheduleError> {
-    let Some(table) = &config.kafka.schedule.table else { return Ok(Vec::new()) };
+    let Some(table) = &config.schedule.table else { return Ok(Vec::new()) };
     Ok(statements_for(config, table, &chosen_outbox(config, &config.tables)?, role))
 }
 
@@ -51,7 +51,7 @@ pub fn schedule_statements(config: &ConnectorConfig, role: Option<&str>) -> Resu
 /// # Errors
 /// [`ScheduleError`]. The statements before the failed one stay in effect.
 pub async fn apply_schedule(config: &ConnectorConfig, role: Option<&str>) -> Result<(), ScheduleError> {
-    let Some(table) = &config.kafka.schedule.table else { return Ok(()) };
+    let Some(table) = &config.schedule.table else { return Ok(()) };
     let control = Control::connect(&config.postgres).await?;
     let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
     let (outbox, _) = destination(control.client(), config, table, &catalog).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn destination_among(
         )));
     }
     let recorded = row.try_get::<_, Option<&str>>(1)?.and_then(|comment| comment.strip_prefix(DESTINATION));
-    let is_allowed = |outbox: &&TableName| config.kafka.schedule.outbox.as_ref().is_none_or(|set| set == *outbox);
+    let is_allowed = |outbox: &&TableName| config.schedule.outbox.as_ref().is_none_or(|set| set == *outbox);
     if let Some(outbox) = outboxes.iter().filter(is_allowed).find(|outbox| Some(&*outbox.to_string()) == recorded) {
         return Ok((outbox.clone(), true));
     }
@@ -110,7 +110,7 @@ pub(crate) async fn destination_among(
     // The recorded outbox was renamed, and the settings name its successor. A view may have taken the old name.
     let query = "select from pg_class c join pg_namespace n on n.oid = c.relnamespace
         where relkind in ('r', 'p') and nspname || '.' || relname = $1";
-    let is_named = config.kafka.schedule.outbox.is_some() || is_named(&config.tables, &own);
+    let is_named = config.schedule.outbox.is_some() || is_named(&config.tables, &own);
     if is_named && recorded.is_some() && client.query(query, &[&recorded]).await?.is_empty() {
         return Ok((own, true));
     }
@@ -163,7 +163,7 @@ pub(crate) fn sequences(outbox: &TableName) -> String {
 }
 
 fn chosen_outbox(config: &ConnectorConfig, outboxes: &[TableName]) -> Result<TableName, ScheduleError> {
-    let problem = match (&config.kafka.schedule.outbox, outboxes) {
+    let problem = match (&config.schedule.outbox, outboxes) {
         (Some(set), _) if outboxes.iter().any(|outbox| outbox == set || outbox.is_pattern()) => return Ok(set.clone()),
         (Some(set), _) => format!("schedule.outbox.table is {set}, which table.include.list does not select. Correct one of them"),
         (None, [only]) if !only.is_pattern() => return Ok(only.clone()),

@@ -57,7 +57,7 @@ pub fn outbox_statements(config: &ConnectorConfig, setup: &Setup) -> Vec<String>
     if let Some(statement) = sql.iter_mut().find(|statement| **statement == usual) {
         if let Some(shared) = publication::shared_statement(config) {
             *statement = shared;
-        } else if config.kafka.debezium.is_some() {
+        } else if config.debezium.is_some() {
             *statement = statements::create_publication_before_slot(&config.source());
         }
     }
@@ -114,7 +114,7 @@ pub(crate) async fn publish(
         None if let Some(shared) = publication::shared_statement(config) => sql.push(shared),
         None if mode == Autocreate::AllTables => sql.push(statements::create_publication_for_all(name)),
         None => sql.push(statements::create_publication(name)),
-        Some(_) if mode == Autocreate::Filtered || config.kafka.shared_outboxes.is_some() => {}
+        Some(_) if mode == Autocreate::Filtered || config.deployment.shared_outboxes.is_some() => {}
         // Debezium does not extend another program's publication either.
         Some(other) if other.publishes_updates || other.publishes_deletes => return Ok(false),
         Some(_) => {}

@@ -15,11 +15,6 @@ pub struct UnreadableContexts {
     pub last_reason: String,
 }
 
-/// The contexts that the connector could not read.
-pub fn unreadable_contexts(status: &Status) -> UnreadableContexts {
-    status.shared.unreadable_contexts.lock().clone()
-}
-
 impl Status {
     /// Counts a context. Logs the first, and then at each doubling of their number.
     pub(crate) fn add_unreadable_context(&self, place: impl Display, error: impl Display) {
@@ -32,5 +27,10 @@ impl Status {
         if seen.count.is_power_of_two() {
             tracing::warn!(count = seen.count, "cannot read the trace context of {}", seen.last_reason);
         }
+    }
+
+    /// The contexts that the connector could not read.
+    pub fn unreadable_contexts(&self) -> UnreadableContexts {
+        self.shared.unreadable_contexts.lock().clone()
     }
 }

@@ -14,31 +14,31 @@ pub(super) struct Destinations {
     recalled_at: Option<Instant>,
 }
 
-/// Whether the connector is known to send to a topic. The topic may have been deleted since.
-pub fn sends_to(status: &Status, topic: &str) -> bool {
-    status.shared.destinations.lock().topics.contains(topic)
-}
-
-/// The topics to which the connector is known to send.
-pub fn destinations(status: &Status) -> Vec<String> {
-    Vec::from_iter(status.shared.destinations.lock().topics.iter().cloned())
-}
-
-/// Whether the caller should recall the topics of the connector's earlier runs. It is true once in ten minutes.
-pub fn claim_recall(status: &Status) -> bool {
-    let mut destinations = status.shared.destinations.lock();
-    let is_due = destinations.recalled_at.is_none_or(|time| time.elapsed() >= RECALL_INTERVAL);
-    if is_due {
-        destinations.recalled_at = Some(Instant::now());
-    }
-    is_due
-}
-
 impl Status {
     pub(crate) fn add_destination(&self, topic: &str) {
         let topics = &mut self.shared.destinations.lock().topics;
         if topics.len() < TOPICS_MAX {
             topics.insert(topic.to_owned());
         }
+    }
+
+    /// Whether the connector is known to send to a topic. The topic may have been deleted since.
+    pub fn sends_to(&self, topic: &str) -> bool {
+        self.shared.destinations.lock().topics.contains(topic)
+    }
+
+    /// The topics to which the connector is known to send.
+    pub fn destinations(&self) -> Vec<String> {
+        Vec::from_iter(self.shared.destinations.lock().topics.iter().cloned())
+    }
+
+    /// Whether the caller should recall the topics of the connector's earlier runs. It is true once in ten minutes.
+    pub fn claim_recall(&self) -> bool {
+        let mut destinations = self.shared.destinations.lock();
+        let is_due = destinations.recalled_at.is_none_or(|time| time.elapsed() >= RECALL_INTERVAL);
+        if is_due {
+            destinations.recalled_at = Some(Instant::now());
+        }
+        is_due
     }
 }

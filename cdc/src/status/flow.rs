@@ -46,20 +46,22 @@ pub enum Obstacle {
     OpenTransaction(u64),
 }
 
-/// The connector's current flow.
-pub fn flow(status: &Status) -> Flow {
-    let source = status.source();
-    let has_unreceived = source.oldest_unreceived_ms().is_some();
-    let waits = source.waits.lock();
-    Flow {
-        has_unpublished: status.shared.pending_commit_time_ms.load(Ordering::Relaxed) != 0,
-        has_unreceived,
-        received: source.received.load(Ordering::Relaxed),
-        // An idle walsender is occasionally caught running too.
-        is_decoding: (waits.busy_checks & 0b1111).count_ones() >= 2,
-        obstacle: waits.obstacle.clone(),
-        other_consumer: waits.other_consumer.clone(),
-        read_only: waits.read_only.clone(),
+impl Status {
+    /// The connector's current flow.
+    pub fn flow(&self) -> Flow {
+        let source = self.source();
+        let has_unreceived = source.oldest_unreceived_ms().is_some();
+        let waits = source.waits.lock();
+        Flow {
+            has_unpublished: self.shared.pending_commit_time_ms.load(Ordering::Relaxed) != 0,
+            has_unreceived,
+            received: source.received.load(Ordering::Relaxed),
+            // An idle walsender is occasionally caught running too.
+            is_decoding: (waits.busy_checks & 0b1111).count_ones() >= 2,
+            obstacle: waits.obstacle.clone(),
+            other_consumer: waits.other_consumer.clone(),
+            read_only: waits.read_only.clone(),
+        }
     }
 }
 
@@ -206,8 +208,8 @@ mod tests {
         status.source().begin_poll();
         status.source().explain(false, Some(Obstacle::OpenTransaction(7)));
         status.source().begin_poll();
-        assert!(flow(&status).has_unreceived);
+        assert!(status.flow().has_unreceived);
         status.source().end_poll();
-        assert!(!flow(&status).has_unreceived && flow(&status).obstacle.is_none());
+        assert!(!status.flow().has_unreceived && status.flow().obstacle.is_none());
     }
 }

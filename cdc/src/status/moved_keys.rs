@@ -17,11 +17,6 @@ pub struct MovedKeys {
     pub detail: String,
 }
 
-/// The connector's latest changes, oldest first.
-pub fn moved_keys(status: &Status) -> Vec<MovedKeys> {
-    status.shared.moved_keys.lock().clone()
-}
-
 impl Status {
     /// Records and logs a change.
     pub(crate) fn add_moved_keys(&self, topic: &Arc<str>, detail: String) {
@@ -32,5 +27,10 @@ impl Status {
             changes.remove(0);
         }
         changes.push(MovedKeys { topic: Arc::clone(topic), time_ms: now_ms(), detail });
+    }
+
+    /// The connector's latest changes, oldest first.
+    pub fn moved_keys(&self) -> Vec<MovedKeys> {
+        self.shared.moved_keys.lock().clone()
     }
 }

@@ -50,18 +50,6 @@ impl ScheduleStatus {
     }
 }
 
-/// The connector's scheduled events, as of about a second ago. `None` without `schedule.table`, and on a replica set's
-/// follower.
-pub fn schedule_status(status: &Status) -> Option<ScheduleStatus> {
-    let total = schedule_tables(status).into_iter().reduce(ScheduleStatus::plus)?;
-    Some(ScheduleStatus { released: status.shared.schedule.released.load(Ordering::Relaxed), ..total })
-}
-
-/// The tables that [`schedule_status`] adds up, starting with `schedule.table`.
-pub fn schedule_tables(status: &Status) -> Vec<ScheduleStatus> {
-    status.shared.schedule.latest.lock().clone()
-}
-
 /// The start of each reason that is only the connector's state.
 const CONNECTOR_STATE: &str = "the connector ";
 
@@ -81,11 +69,6 @@ pub(super) struct Schedule {
 pub(crate) struct Peer {
     pub(crate) name: String,
     pub(crate) rows_published: u64,
-}
-
-/// Makes the timers of the connector with `status` wait while the connector `name` catches up.
-pub fn await_connector(status: &Status, name: &str, other: &Status) {
-    status.shared.schedule.peers.lock().push((name.to_owned(), Arc::downgrade(&other.shared)));
 }
 
 impl Status {
@@ -131,5 +114,22 @@ impl Status {
             State::Standby => Some("the connector is on standby"),
             State::Stopped => Some("the connector has failed or is paused"),
         }
+    }
+
+    /// The connector's scheduled events, as of about a second ago. `None` without `schedule.table`, and on a replica set's
+    /// follower.
+    pub fn schedule_status(&self) -> Option<ScheduleStatus> {
+        let total = self.schedule_tables().into_iter().reduce(ScheduleStatus::plus)?;
+        Some(ScheduleStatus { released: self.shared.schedule.released.load(Ordering::Relaxed), ..total })
+    }
+
+    /// The tables that [`schedule_status`] adds up, starting with `schedule.table`.
+    pub fn schedule_tables(&self) -> Vec<ScheduleStatus> {
+        self.shared.schedule.latest.lock().clone()
+    }
+
+    /// Makes the timers of the connector with `status` wait while the connector `name` catches up.
+    pub fn await_connector(&self, name: &str, other: &Status) {
+        self.shared.schedule.peers.lock().push((name.to_owned(), Arc::downgrade(&other.shared)));
     }
 }

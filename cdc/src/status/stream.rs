@@ -72,10 +72,12 @@ impl Default for StreamHandle {
     }
 }
 
-/// The position before which a connector has published every row. It is only for tests' waits, and decides no deletion.
-pub fn published_lsn(status: &Status) -> Lsn {
-    let stream = status.stream();
-    stream.acknowledged().lsn.max(Lsn::new(stream.idle_lsn.load(Ordering::Acquire)))
+impl Status {
+    /// The position before which a connector has published every row. It is only for tests' waits, and decides no deletion.
+    pub fn published_lsn(&self) -> Lsn {
+        let stream = self.stream();
+        stream.acknowledged().lsn.max(Lsn::new(stream.idle_lsn.load(Ordering::Acquire)))
+    }
 }
 
 impl StreamHandle {

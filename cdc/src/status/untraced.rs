@@ -31,17 +31,17 @@ impl UntracedEvents {
     }
 }
 
-/// Whether this process exports spans, and the connector's recent outbox events have had no trace context.
-pub fn lacks_trace_context(status: &Status) -> bool {
-    status.shared.untraced_events.lock().need_advice(now_ms())
-}
-
 impl Status {
     /// Notes whether an outbox event had a context. One that is unsampled or unreadable counts as present.
     pub(crate) fn note_trace_context(&self, has_context: bool, commit_time_ms: i64) {
         if telemetry::record_tracer_provider().is_some() && Propagators::in_force().reads_trace_context() {
             self.shared.untraced_events.lock().add(has_context, commit_time_ms);
         }
+    }
+
+    /// Whether this process exports spans, and the connector's recent outbox events have had no trace context.
+    pub fn lacks_trace_context(&self) -> bool {
+        self.shared.untraced_events.lock().need_advice(now_ms())
     }
 }
 
@@ -75,6 +75,6 @@ mod tests {
     fn a_process_that_exports_no_spans_gives_no_advice() {
         let status = Status::default();
         status.note_trace_context(false, now_ms());
-        assert!(!lacks_trace_context(&status));
+        assert!(!status.lacks_trace_context());
     }
 }

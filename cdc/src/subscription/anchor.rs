@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use pillion_client::internal::{positions, start_batches};
 use pillion_client::{Assignment, Client, ClientError, Offset};
 use tokio::time::Instant;
 
@@ -35,7 +34,10 @@ pub(super) async fn positions_at(
             })
             .unzip();
         reader.consumer.assign(assignments).await?;
-        while open.iter().zip(positions(&reader.consumer)).any(|(position, offset)| offset < Some(position.next_offset))
+        while open
+            .iter()
+            .zip(reader.consumer.next_offsets())
+            .any(|(position, offset)| offset < Some(position.next_offset))
         {
             if Instant::now() > deadline {
                 return Err(SubscriptionError::Unavailable(
@@ -43,7 +45,7 @@ pub(super) async fn positions_at(
                 ));
             }
             let polled = reader.poll().await;
-            for (position, batch) in open.iter_mut().zip(start_batches(&reader.consumer)).filter(|_| distance == 1) {
+            for (position, batch) in open.iter_mut().zip(reader.consumer.start_batches()).filter(|_| distance == 1) {
                 position.last_hash =
                     position.last_hash.take().or(batch.filter(|it| it[0] < position.next_offset).map(batch_anchor));
             }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use pillion_client::batches::{RecordsError, StreamError};
-use pillion_client::internal::{has_changed_source, merge_by_time, positions, start_batches};
 use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Offset};
 use pillion_trace_context::telemetry::{self, RecordTracer};
 use pillion_trace_context::{causes, conventions};
@@ -59,7 +58,7 @@ impl<'a> Delivery<'a> {
         let mut reader = Reader::new(config, client);
         // A timeout must not overtake the reply in another topic. Within a topic, a key has only one partition.
         if stored.windows(2).any(|pair| pair[0].0.topic != pair[1].0.topic) {
-            merge_by_time(&mut reader.consumer);
+            reader.consumer.merge_by_time();
         }
         let assignment =
             |log: &Log| Assignment { topic: log.topic.clone(), partition: log.partition, start: Offset::Earliest };
@@ -84,7 +83,7 @@ impl<'a> Delivery<'a> {
     /// Waits briefly for records, and delivers them. Those that no worker wants may wait for [`flush`](Self::flush).
     pub(super) async fn poll(&mut self, types: &EventTypes) -> Result<Counts> {
         let polled = self.reader.poll().await;
-        if has_changed_source(&self.reader.consumer) {
+        if self.reader.consumer.has_changed_source() {
             return Err(SubscriptionError::Changed);
         }
         let restarted = self.verify_batches()?;
@@ -135,7 +134,7 @@ impl<'a> Delivery<'a> {
     pub(super) async fn flush(&mut self) -> Result<Counts> {
         let counts = self.write(&[], true).await?;
         let mut moved = Vec::new();
-        for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.reader.consumer)) {
+        for (partition, offset) in self.partitions.iter_mut().zip(self.reader.consumer.next_offsets()) {
             if let Some(offset) =
                 offset.filter(|offset| !partition.is_unverified && *offset > partition.position.next_offset)
             {
@@ -162,7 +161,7 @@ impl<'a> Delivery<'a> {
 
     /// Restarts the partitions whose position matches a batch after that position, and returns their logs.
     fn verify_batches(&mut self) -> Result<Vec<Log>> {
-        let batches = self.partitions.iter().zip(start_batches(&self.reader.consumer)).enumerate();
+        let batches = self.partitions.iter().zip(self.reader.consumer.start_batches()).enumerate();
         let matching =
             batches.filter(|(_, (it, batch))| it.is_unverified && batch.map(batch_anchor) == it.position.last_hash);
         let matching: Vec<_> = matching.map(|(index, _)| index).collect();
@@ -192,11 +191,11 @@ impl<'a> Delivery<'a> {
                 replaced.extend(is_unverified.then_some(index));
             }
         }
-        let offsets = self.partitions.iter().zip(positions(&self.reader.consumer)).enumerate();
+        let offsets = self.partitions.iter().zip(self.reader.consumer.next_offsets()).enumerate();
         let passed = offsets.filter(|(_, (it, offset))| it.is_unverified && *offset > Some(it.position.last_offset));
         for index in passed.map(|(index, _)| index).collect::<Vec<_>>() {
             let is_rewritten =
-                replaced.contains(&index) || start_batches(&self.reader.consumer).nth(index).flatten().is_some();
+                replaced.contains(&index) || self.reader.consumer.start_batches().nth(index).flatten().is_some();
             match self.rewind(index, is_rewritten).await? {
                 true => self.seek(index).await?,
                 false => self.accept(index)?,

@@ -1,8 +1,8 @@
 //! Compares the stored offsets with the cluster, and resets them. The subscription may be running meanwhile.
 
-use pillion_client::internal::lag::PartitionLag;
-use pillion_client::internal::reset::{self, Planned, Target};
-use pillion_client::{Admin, Client, GroupMetadata, IsolationLevel};
+use pillion_client::lag::PartitionLag;
+use pillion_client::reset::{Planned, Target};
+use pillion_client::{Admin, Client, GroupMetadata, IsolationLevel, reset};
 use serde::Serialize;
 
 use super::anchor::positions_at;

@@ -5,9 +5,6 @@
 
 use std::time::Duration;
 
-use pillion_client::internal::{
-    allow_large_fetches, has_backlog, has_reached_soft_limits, is_decompressing, needs_large_fetch, set_soft_limits,
-};
 use pillion_client::{Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, ConsumerLimits, IsolationLevel};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -66,12 +63,12 @@ impl Reader {
     /// Waits briefly for records. Those of the previous poll must have been dropped.
     pub(super) async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         if let Some((_, since)) = &self.turn
-            && (!is_decompressing(&self.consumer) || since.elapsed() > TURN_DURATION)
+            && (!self.consumer.is_decompressing() || since.elapsed() > TURN_DURATION)
         {
             self.end_turn();
         }
         self.update_fetch_turn().await;
-        if has_reached_soft_limits(&self.consumer) {
+        if self.consumer.has_reached_soft_limits() {
             self.take_turn().await;
             self.consumer.set_limits(limits(self.record_bytes_max, self.record_bytes_max.max(2 << 20) * 5));
         }
@@ -92,23 +89,23 @@ impl Reader {
         let Some(turns) = memory::fetch_turns() else { return };
         if let Some(turn) = &self.fetch_turn {
             let duration = if turn.has_records { TURN_DURATION } else { FETCH_TURN_DURATION_MAX };
-            if turn.started.elapsed() > duration || !has_backlog(&self.consumer) {
+            if turn.started.elapsed() > duration || !self.consumer.has_backlog() {
                 self.end_fetch_turn();
             }
         }
-        if needs_large_fetch(&self.consumer) {
+        if self.consumer.needs_large_fetch() {
             // The holders of those turns may be waiting for this one.
             self.end_turn();
             let turn = turns.borrow(1).await;
             self.fetch_turn = Some(FetchTurn { _turn: turn, started: Instant::now(), has_records: false });
-            allow_large_fetches(&mut self.consumer, true);
+            self.consumer.allow_large_fetches(true);
         }
     }
 
     /// Frees the fetched batches, if subscriptions take turns for them.
     pub(super) fn end_fetch_turn(&mut self) {
         if memory::fetch_turns().is_some() {
-            allow_large_fetches(&mut self.consumer, false);
+            self.consumer.allow_large_fetches(false);
             self.fetch_turn = None;
         }
     }
@@ -133,10 +130,10 @@ impl Reader {
     }
 
     pub(super) fn end_turn(&mut self) {
-        set_soft_limits(
-            &mut self.consumer,
-            limits(self.record_bytes_max.min(batch_bytes()), DECODER_BYTES_MIN.max(4 * batch_bytes())),
-        );
+        self.consumer.set_soft_limits(limits(
+            self.record_bytes_max.min(batch_bytes()),
+            DECODER_BYTES_MIN.max(4 * batch_bytes()),
+        ));
         self.turn = None;
     }
 }

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep};
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::{repeats, store};
-use crate::config::{ConnectorConfig, Delivery};
+use crate::config::Delivery;
+use crate::handle::Connector;
 use crate::status::{Lineage, State, Status};
 
 /// A streaming connector checks its database twice in this time.
@@ -50,14 +51,14 @@ impl History {
 
 impl Senders {
     /// Adds a connector, unless it stores no progress by which it could notice a rewind.
-    pub fn add(&mut self, name: &str, config: &ConnectorConfig) {
+    pub fn add(&mut self, name: &str, config: &Connector) {
         if !config.capture.is_enabled() {
-            let retention = config.kafka.outbox_retention.unwrap_or(Duration::MAX);
+            let retention = config.outbox_retention.unwrap_or(Duration::MAX);
             self.outbox_retention = self.outbox_retention.max(Some(retention));
         }
         if config.delivery == Delivery::ExactlyOnce {
             config.status.lineage().watch();
-            self.skips_undone |= config.kafka.skips_undone && !config.capture.is_enabled();
+            self.skips_undone |= config.recovery.skips_undone && !config.capture.is_enabled();
             self.watched.push((name.to_owned(), config.status.clone()));
         }
     }

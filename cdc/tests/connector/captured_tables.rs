@@ -1,9 +1,14 @@
 //! Which tables a table connector captures, what it refuses, and what it changes in the database.
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::outbox::{self, AuditOptions, PruneOptions, RepublishFrom, Setup};
+use pillion_cdc::admin::audit::AuditOptions;
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::admin::prune::PruneOptions;
+use pillion_cdc::admin::republish::RepublishFrom;
+use pillion_cdc::admin::{audit, health, outbox_only, prune, republish};
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use serde_json::Value;
 use tokio_postgres::Client;
@@ -31,7 +36,7 @@ pub(crate) fn with(mut config: ConnectorConfig, options: &[(&str, &str)]) -> Con
 }
 
 pub(crate) async fn init(config: &ConnectorConfig) -> Result<()> {
-    assert_eq!(outbox::apply_capture(config, &Setup::default()).await?, [""; 0]);
+    assert_eq!(setup::apply_capture(config, &Setup::default()).await?, [""; 0]);
     Ok(())
 }
 
@@ -96,7 +101,7 @@ async fn unusable_identities_are_refused_before_anything_is_published_and_the_pr
         identity("part", "FULL"),
     ];
     assert_eq!(fixes(&said), expected, "{said}");
-    assert_eq!(outbox::apply_capture(&config(), &Setup::default()).await?.len(), expected.len());
+    assert_eq!(setup::apply_capture(&config(), &Setup::default()).await?.len(), expected.len());
     assert_says(&config(), Check::Tables, Verdict::Failed, &expected[0]).await;
     let created = "select from pg_publication union all select from pg_replication_slots";
     assert!(client.query(created, &[]).await?.is_empty());
@@ -274,7 +279,7 @@ async fn only_the_user_publishes_a_table_whose_new_partitions_would_have_no_iden
             .await?;
         let said = halt(config(&server, table), &recorder).await?;
         assert!(said.contains("Add a primary key"), "{said}");
-        assert_eq!(outbox::apply_capture(&config(&server, table), &Setup::default()).await?.len(), 1);
+        assert_eq!(setup::apply_capture(&config(&server, table), &Setup::default()).await?.len(), 1);
         assert!(!published(&client).await?.contains(&table.to_owned()));
         client.batch_execute(said.split('`').nth(1).unwrap()).await?;
         assert_says(&config(&server, table), Check::Tables, Verdict::Warning, "a new partition has no replica").await;
@@ -386,7 +391,7 @@ async fn a_limited_role_is_told_what_it_lacks_and_streams_past_a_locked_table() 
     assert_says(&reading, Check::Tables, Verdict::Failed, r#"GRANT SELECT ON "public"."a" TO "relay""#).await;
 
     let setup = Setup { role: Some("relay".to_owned()), ..Setup::default() };
-    for statement in outbox::inspect(&config(&server, "a,locked"), &setup).await?.statements {
+    for statement in setup::inspect(&config(&server, "a,locked"), &setup).await?.statements {
         client.batch_execute(&statement).await?;
     }
     assert_says(&reading, Check::Tables, Verdict::Passed, "public.a, public.locked published").await;
@@ -395,7 +400,7 @@ async fn a_limited_role_is_told_what_it_lacks_and_streams_past_a_locked_table() 
 
     let locker = server.connect().await?;
     locker.batch_execute("begin; lock table locked").await?;
-    assert_eq!(outbox::health(&limited).await?.tables.len(), 2);
+    assert_eq!(health::health(&limited).await?.tables.len(), 2);
     let running = start(limited, &recorder);
     client.batch_execute("insert into a values (1)").await?;
     assert_inserts(&recorder, &["public.a:1"]).await;
@@ -411,15 +416,15 @@ async fn the_outbox_commands_refuse_captured_tables() -> Result<()> {
     crate::insert(&client, "outbox", 1).await?;
     let options = PruneOptions { older_than: Default::default(), batch: 1, wait: Default::default(), dry_run: false };
     for error in [
-        anyhow::Error::from(outbox::prune(&tables, &options).await.unwrap_err()),
-        outbox::audit(&tables, &AuditOptions::default(), &|_, _, _| {}).await.unwrap_err().into(),
-        outbox::plan(&tables, &RepublishFrom::Lsn(Default::default())).await.unwrap_err().into(),
+        anyhow::Error::from(prune::prune(&tables, &options).await.unwrap_err()),
+        audit::audit(&tables, &AuditOptions::default(), &|_, _, _| {}).await.unwrap_err().into(),
+        republish::plan(&tables, &RepublishFrom::Lsn(Default::default())).await.unwrap_err().into(),
     ] {
         assert!(format!("{error:#}").contains("capture=tables"), "{error:#}");
     }
-    assert_eq!(outbox::captured_outboxes(&outbox, &tables).await?, outbox.tables);
+    assert_eq!(outbox_only::captured_outboxes(&outbox, &tables).await?, outbox.tables);
     let excluding = with(tables, &[("table.exclude.list", "public.outbox")]);
-    assert_eq!(outbox::captured_outboxes(&outbox, &excluding).await?, []);
+    assert_eq!(outbox_only::captured_outboxes(&outbox, &excluding).await?, []);
     Ok(())
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};

@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use pillion_cdc::router::OutboxEvent;
-use pillion_cdc::{ConnectorConfig, SnapshotMode, SourceMode, Status};
+use pillion_cdc::{ConnectorConfig, SnapshotMode, SourceMode};
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
@@ -41,7 +41,6 @@ const TABLES: [(&str, &str, &str, &str, &str); 4] = [
 
 fn with_all_columns(server: &Server, slot: &str) -> ConnectorConfig {
     let mut config = config(server);
-    config.status = Status::default();
     config.slot = slot.to_owned();
     config.tables = TABLES.iter().map(|(table, ..)| table.parse().unwrap()).collect();
     let placements: Vec<String> = COLUMNS.iter().map(|(column, ..)| format!("{column}:header")).collect();

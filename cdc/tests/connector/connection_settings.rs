@@ -4,8 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::Result;
-use pillion_cdc::checks::{self, Verdict};
-use pillion_cdc::{ConnectorConfig, ControlError, PostgresUrl, TableName, outbox};
+use pillion_cdc::admin::doctor;
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::{ConnectorConfig, ControlError, PostgresUrl, TableName, setup};
 use pillion_test_postgres::{HeldPort, PgBouncer, Server};
 use tokio::net::TcpListener;
 
@@ -26,7 +27,7 @@ fn config_for(server: &Server, postgres: PostgresUrl) -> ConnectorConfig {
 
 /// Connects and writes, which only a primary allows.
 async fn write(url: &PostgresUrl) -> Result<(), ControlError> {
-    outbox::apply_inbox(url, &"public.inbox".parse::<TableName>().unwrap()).await
+    setup::apply_inbox(url, &"public.inbox".parse::<TableName>().unwrap()).await
 }
 
 #[tokio::test]
@@ -139,7 +140,7 @@ async fn hosts_are_chosen_through_pgbouncer_in_transaction_mode() -> Result<()> 
     let ports = [closed.address().port(), pooler.port()];
     write(&url(&ports, "target_session_attrs=read-write&schema=app&pgbouncer=true")).await?;
     let config = config_for(&server, url(&ports[1..], "options=-c%20work_mem%3D8MB"));
-    let connection = checks::examine_database(&config).await.remove(0);
+    let connection = doctor::examine_database(&config).await.remove(0);
     assert!(connection.verdict == Verdict::Failed && connection.message.contains("PGOPTIONS"), "{connection:?}");
     Ok(())
 }

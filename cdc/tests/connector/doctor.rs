@@ -1,9 +1,11 @@
 //! What the doctor finds, one bad precondition at a time, against a real Postgres.
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{self, Check, Finding, Verdict};
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::admin::doctor;
+use pillion_cdc::admin::doctor::{Finding, Verdict};
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -17,13 +19,13 @@ async fn ready() -> Result<(Server, Client, ConnectorConfig)> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     Ok((server, client, config))
 }
 
 /// The worst of what is said about `check`.
 async fn worst(config: &ConnectorConfig, check: Check) -> Finding {
-    let findings = checks::examine_database(config).await;
+    let findings = doctor::examine_database(config).await;
     findings
         .into_iter()
         .filter(|found| found.check == check)
@@ -32,7 +34,7 @@ async fn worst(config: &ConnectorConfig, check: Check) -> Finding {
 }
 
 async fn assert_says(config: &ConnectorConfig, check: Check, verdict: Verdict, expected: &str) {
-    let findings = checks::examine_database(config).await;
+    let findings = doctor::examine_database(config).await;
     let of_check: Vec<&Finding> = findings.iter().filter(|found| found.check == check).collect();
     let is_said = of_check.iter().any(|found| found.verdict == verdict && found.message.contains(expected));
     assert!(is_said && of_check.iter().all(|found| found.verdict <= verdict), "{verdict} {expected}: {of_check:?}");
@@ -43,7 +45,7 @@ async fn a_database_that_init_has_prepared_passes() -> Result<()> {
     let (_server, client, config) = ready().await?;
     client.batch_execute("alter system set max_slot_wal_keep_size = '1GB'").await?;
     client.batch_execute("select pg_reload_conf()").await?;
-    let findings = checks::examine_database(&config).await;
+    let findings = doctor::examine_database(&config).await;
     assert!(findings.iter().all(|found| found.verdict == Verdict::Passed), "{findings:#?}");
     assert_eq!(findings.len(), 10);
     // A connector that runs is no obstacle, and is named.
@@ -58,7 +60,7 @@ async fn a_database_that_init_has_prepared_passes() -> Result<()> {
 async fn a_database_that_is_away_leaves_the_rest_unsaid() -> Result<()> {
     let (mut server, _client, config) = ready().await?;
     server.kill()?;
-    let findings = checks::examine_database(&config).await;
+    let findings = doctor::examine_database(&config).await;
     assert_eq!(findings[0].verdict, Verdict::Failed);
     assert!(findings[0].message.contains("cannot connect to postgresql://postgres@127.0.0.1"), "{findings:?}");
     assert!(findings[1..].iter().all(|found| found.verdict == Verdict::Skipped), "{findings:?}");
@@ -123,8 +125,8 @@ async fn a_partitioned_table_may_be_published_by_its_root_or_its_partitions() ->
     let (_server, client, config) = ready().await?;
     client.batch_execute("drop table outbox").await?;
     assert_says(&config, Check::Tables, Verdict::Failed, "does not exist").await;
-    let setup = Setup { partitions: Some(outbox::Interval::Day), ..Setup::default() };
-    outbox::apply(&config.postgres, &config.source(), &setup).await?;
+    let setup = Setup { partitions: Some(setup::Interval::Day), ..Setup::default() };
+    setup::apply(&config.postgres, &config.source(), &setup).await?;
     assert_says(&config, Check::Tables, Verdict::Passed, "").await;
     client.batch_execute("alter publication pillion_outbox set (publish_via_partition_root = false)").await?;
     assert_says(&config, Check::Tables, Verdict::Passed, "public.outbox published").await;

@@ -1,9 +1,10 @@
 //! What the doctor finds about the server itself, and about a slot that will not last.
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -19,7 +20,7 @@ async fn ready(settings: &[&str]) -> Result<(Server, Client, ConnectorConfig)> {
 async fn set_up(server: Server) -> Result<(Server, Client, ConnectorConfig)> {
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     Ok((server, client, config))
 }
 

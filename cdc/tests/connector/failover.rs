@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
 use pillion_test_postgres::Server;
 
 use crate::findings::assert_says;
@@ -46,8 +47,8 @@ async fn a_clean_switchover_needs_no_operator() -> Result<()> {
     primary.follow_with_slots(&standby, "former", &[]).await?;
     let misdirected = crate::config(&primary);
     let waiting = start(misdirected.clone(), &recorder);
-    while !format!("{:?}", misdirected.status.snapshot()).contains("the server is now a standby") {
-        assert!(Instant::now() < deadline, "{:?}", misdirected.status.snapshot());
+    while !format!("{:?}", waiting.status.snapshot()).contains("the server is now a standby") {
+        assert!(Instant::now() < deadline, "{:?}", waiting.status.snapshot());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     waiting.stop().await?;

@@ -1,10 +1,12 @@
 //! What the doctor finds, by check.
 
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{self, Check, Finding, Verdict};
+use pillion_cdc::admin::doctor;
+use pillion_cdc::admin::doctor::{Finding, Verdict};
+use pillion_cdc::preflight::Check;
 
 pub(crate) async fn of(config: &ConnectorConfig, check: Check) -> Vec<Finding> {
-    checks::examine_database(config).await.into_iter().filter(|found| found.check == check).collect()
+    doctor::examine_database(config).await.into_iter().filter(|found| found.check == check).collect()
 }
 
 pub(crate) async fn assert_says(config: &ConnectorConfig, check: Check, verdict: Verdict, expected: &str) {

@@ -1,9 +1,10 @@
 //! The connector does not harm the database, and works with a managed service's privileges.
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::outbox::{self, Interval, Setup};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup::{Interval, Setup};
+use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 
 use crate::findings::assert_says;
@@ -109,11 +110,11 @@ async fn without_a_superuser_init_creates_the_slot_and_uses_rds_replication_or_s
         .await?;
     let config = as_role(&server, "master")?;
     let setup = |role: &str| Setup { role: Some(role.to_owned()), ..Setup::default() };
-    let error = outbox::apply(&config.postgres, &config.source(), &setup("first")).await.unwrap_err();
+    let error = setup::apply(&config.postgres, &config.source(), &setup("first")).await.unwrap_err();
     assert!(format!("{error:?}").contains("As a superuser"), "{error:?}");
     confirmed_flush(&client).await?;
     client.batch_execute("create role rds_replication").await?;
-    outbox::apply(&config.postgres, &config.source(), &setup("second")).await?;
+    setup::apply(&config.postgres, &config.source(), &setup("second")).await?;
     until_true(&client, "select pg_has_role('second', 'rds_replication', 'member')").await
 }
 
@@ -131,8 +132,8 @@ async fn names_stay_names() -> Result<()> {
     (config.tables, config.publication) = (vec![name.parse()?], format!("{name}\\"));
     let role = format!("{}\\", if is_lenient { name.to_owned() } else { name.replace('\n', " ") });
     let setup = Setup { role: Some(role), partitions: Some(Interval::Day), ..Setup::default() };
-    outbox::apply(&config.postgres, &config.source(), &setup).await?;
-    outbox::apply_inbox(&config.postgres, &format!("inbox {name}").parse()?).await?;
+    setup::apply(&config.postgres, &config.source(), &setup).await?;
+    setup::apply_inbox(&config.postgres, &format!("inbox {name}").parse()?).await?;
     insert(&client, &format!("\"{name}\""), 1).await?;
     publish_up_to(config, &Recorder::default(), 1).await?;
     until_true(&client, "select to_regnamespace('made') is null").await

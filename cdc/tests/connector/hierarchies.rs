@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::checks::{Check, Verdict};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
 use pillion_test_postgres::Server;
 
 use crate::findings::assert_says;

@@ -1,8 +1,10 @@
 //! A table that cannot be captured, or that would expose hidden data, is left out while the others continue.
 
 use anyhow::Result;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup;
+use pillion_cdc::setup::Setup;
 use serde_json::Value;
 
 use crate::captured_tables::{assert_inserts, config, database, init, published, with};
@@ -85,7 +87,7 @@ async fn the_unsuitable_tables_of_a_pattern_refuse_neither_setup_nor_the_first_s
     };
     let said = halt(limited(r"public\..*,public\.keyless"), &recorder).await?;
     assert!(said.contains("public.keyless has no primary key") && !said.contains("public.fast"), "{said}");
-    let found = outbox::inspect(&limited(r"public\..*"), &Setup::default()).await?;
+    let found = setup::inspect(&limited(r"public\..*"), &Setup::default()).await?;
     assert_eq!((found.refusals.len(), found.problems.len(), found.warnings.len()), (0, 0, 4), "{found:?}");
     assert_says(&limited(r"public\..*"), Check::Tables, Verdict::Warning, "public.keyless has no primary key").await;
 

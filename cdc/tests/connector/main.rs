@@ -59,13 +59,16 @@ struct Running {
 fn config(server: &Server) -> ConnectorConfig {
     let mut config = ConnectorConfig::new(server.url().parse().unwrap(), vec!["127.0.0.1:1".to_owned()]);
     config.auto_init = true;
+    // A recovery needs a real cluster. tests/tests/recovery has its tests.
+    config.set("on.gap", "stop").unwrap();
     config
 }
 
-fn start(config: ConnectorConfig, recorder: &Recorder) -> Running {
+fn start(connector: impl Into<Connector>, recorder: &Recorder) -> Running {
+    let connector = connector.into();
     let cancelled = CancellationToken::new();
-    let status = config.status.clone();
-    let task = tokio::spawn(Connector::run_with(config, recorder.clone(), cancelled.clone()));
+    let status = connector.status.clone();
+    let task = tokio::spawn(connector.run_with(recorder.clone(), cancelled.clone()));
     Running { task, cancelled, status }
 }
 
@@ -99,14 +102,14 @@ impl Running {
 }
 
 /// Runs a connector until it has published event `number`.
-async fn publish_up_to(config: ConnectorConfig, recorder: &Recorder, number: u64) -> Result<()> {
+async fn publish_up_to(config: impl Into<Connector>, recorder: &Recorder, number: u64) -> Result<()> {
     let running = start(config, recorder);
     recorder.until_id(&id(number)).await;
     Ok(running.stop().await?)
 }
 
 /// Runs a connector until it stops by itself; its error with all causes.
-async fn halt(config: ConnectorConfig, recorder: &Recorder) -> Result<String> {
+async fn halt(config: impl Into<Connector>, recorder: &Recorder) -> Result<String> {
     start(config, recorder).halted().await
 }
 
@@ -122,7 +125,7 @@ async fn until_true(client: &Client, query: &str) -> Result<()> {
 
 /// Creates tables, publication and slot.
 async fn init(config: &ConnectorConfig) -> Result<()> {
-    Ok(pillion_cdc::outbox::apply(&config.postgres, &config.source(), &Default::default()).await?)
+    Ok(pillion_cdc::setup::apply(&config.postgres, &config.source(), &Default::default()).await?)
 }
 
 /// The columns that the router needs, for CREATE TABLE.

@@ -3,8 +3,10 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use pillion_cdc::outbox::{self, DeadLetter, Setup, WriteBackError};
-use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, OnError, SourceMode};
+use pillion_cdc::admin::dead_letter;
+use pillion_cdc::admin::dead_letter::{DeadLetter, WriteBackError};
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, OnError, SourceMode, setup};
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
@@ -14,7 +16,7 @@ use crate::{config, halt, id, ids, insert, publish_up_to, start, until};
 async fn prepared() -> Result<Server> {
     let server = Server::start().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     Ok(server)
 }
 
@@ -134,9 +136,9 @@ async fn a_dead_letter_goes_back_only_to_where_it_came_from() -> Result<()> {
     let recorder = Recorder::default();
     publish_up_to(ConnectorConfig { on_error: OnError::DeadLetter, ..config(&own) }, &recorder, 1).await?;
     let letter = DeadLetter::read(recorder.events()[0].value.as_deref().unwrap())?;
-    let error = outbox::write_back(&config(&other), &letter).await.unwrap_err();
+    let error = dead_letter::write_back(&config(&other), &letter).await.unwrap_err();
     assert!(matches!(error, WriteBackError::ForeignSource { .. }), "{error}");
-    assert!(outbox::write_back(&config(&own), &letter).await?);
+    assert!(dead_letter::write_back(&config(&own), &letter).await?);
     Ok(())
 }
 
@@ -150,7 +152,7 @@ async fn a_slot_that_was_set_back_is_no_other_history_whatever_the_ids_type_or_t
     let both = || -> Result<_> {
         Ok(ConnectorConfig { tables: vec!["outbox".parse()?, "second".parse()?], ..config(&server) })
     };
-    outbox::apply(&both()?.postgres, &both()?.source(), &Setup::default()).await?;
+    setup::apply(&both()?.postgres, &both()?.source(), &Setup::default()).await?;
     client
         .batch_execute(
             "select pg_copy_logical_replication_slot('pillion', name) from unnest('{same, fewer}'::name[]) name",

@@ -1,7 +1,7 @@
 //! Rows and messages over `max.row.bytes` are poison like any other.
 
 use anyhow::Result;
-use pillion_cdc::outbox::DeadLetter;
+use pillion_cdc::admin::dead_letter::DeadLetter;
 use pillion_test_postgres::Server;
 use serde_json::{Value, json};
 use tokio_postgres::Client;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, SnapshotMode, SourceMode, Status};
+use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, SnapshotMode, SourceMode};
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
@@ -65,7 +65,6 @@ async fn a_look_larger_than_what_may_be_in_flight_is_published_through_and_a_sec
                  to_jsonb(repeat('x', 1000)) from generate_series(0, 999) g",
         )
         .await?;
-    config.status = Status::default();
     let second = start(config, &recorder);
     recorder.until_id(&id(999)).await;
     assert_eq!(ids(&recorder), (0..1000).map(id).collect::<Vec<_>>(), "in the order of the statement");

@@ -1,8 +1,10 @@
 //! What the doctor and `outbox status` say where rows are polled: nothing about slots.
 
 use anyhow::Result;
-use pillion_cdc::checks::{self, Check, Verdict};
-use pillion_cdc::{ConnectorConfig, SourceMode, outbox};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::admin::{doctor, health, prune, republish};
+use pillion_cdc::preflight::Check;
+use pillion_cdc::{ConnectorConfig, SourceMode};
 use pillion_test_postgres::Server;
 
 use crate::findings::assert_says;
@@ -34,7 +36,7 @@ async fn the_doctor_wants_nothing_of_replication_and_a_table_that_may_be_read() 
     client.batch_execute("grant select on outbox to reader").await?;
     assert_says(&config, Check::Columns, Verdict::Warning, "Set polling.column").await;
     config.set("polling.column", "place")?;
-    let findings = checks::examine_database(&config).await;
+    let findings = doctor::examine_database(&config).await;
     assert!(findings.iter().all(|found| found.verdict == Verdict::Passed), "{findings:#?}");
     assert_says(&config, Check::Replication, Verdict::Passed, "not needed with source.mode=polling").await;
     let running = start(config.clone(), &Recorder::default());
@@ -86,19 +88,19 @@ async fn status_says_who_polls_nothing_is_republished_beside_it_and_pruning_asks
     client.batch_execute("grant select on outbox to reader").await?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
-    let health = outbox::health(&config).await?;
+    let health = health::health(&config).await?;
     let polling = health.polling.expect("rows are polled");
     assert!(polling.holder.is_some_and(|holder| holder.starts_with("pillion (process")));
     assert_eq!((polling.rows_waiting, health.slot), (None, None));
     assert!(health.cluster.is_err(), "there is none");
     // Publishing again beside it would put newer events before older ones.
-    let from = outbox::RepublishFrom::Id(crate::id(0));
-    let error = outbox::republish_with(&config, &from, &Recorder::idempotent()).await.unwrap_err();
-    assert!(matches!(error, outbox::RepublishError::Running { .. }), "{error}");
+    let from = republish::RepublishFrom::Id(crate::id(0));
+    let error = republish::republish_with(&config, &from, &Recorder::idempotent()).await.unwrap_err();
+    assert!(matches!(error, republish::RepublishError::Running { .. }), "{error}");
     running.stop().await?;
     let older_than = std::time::Duration::ZERO;
-    let options = outbox::PruneOptions { older_than, batch: 100, wait: older_than, dry_run: false };
-    let error = outbox::prune(&config, &options).await.unwrap_err();
+    let options = prune::PruneOptions { older_than, batch: 100, wait: older_than, dry_run: false };
+    let error = prune::prune(&config, &options).await.unwrap_err();
     assert!(error.to_string().contains("nothing was removed"), "{error}");
     Ok(())
 }

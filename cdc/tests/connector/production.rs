@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{Connector, ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,7 +34,7 @@ async fn a_publication_dropped_while_running_is_named_and_so_is_the_way_over_the
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
     client.batch_execute("drop publication pillion_outbox").await?;
@@ -47,7 +47,7 @@ async fn a_publication_dropped_while_running_is_named_and_so_is_the_way_over_the
     }
     // Made again, it is not there yet at the row the slot stands before. What was recorded with it is gone too.
     let config = ConnectorConfig { adopt_slot: true, ..config };
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     let running = start(config, &Recorder::default());
     assert_ends_with(running, &["drop the slot", "pillion outbox republish"]).await
 }
@@ -57,7 +57,7 @@ async fn a_table_taken_out_of_the_publication_while_running_is_not_passed_over()
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     let running = start(config, &Recorder::default());
     running.until_streaming().await;
     client.batch_execute("alter publication pillion_outbox drop table outbox").await?;
@@ -69,7 +69,7 @@ async fn a_slot_lost_under_a_connector_that_is_behind_ends_it_with_the_way_on() 
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     let recorder = Recorder::default();
     let running = start(config, &recorder);
     running.until_streaming().await;
@@ -85,7 +85,7 @@ async fn a_slot_dropped_while_the_connector_was_away_is_missed_by_name() -> Resu
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     let recorder = Recorder::default();
     let running = start(config.clone(), &recorder);
     running.until_streaming().await;
@@ -157,9 +157,10 @@ async fn a_stream_that_the_server_gave_up_for_silence_names_the_setting() -> Res
 async fn the_log_that_the_slot_holds_back_is_told_while_there_is_no_broker() -> Result<()> {
     let server = Server::start().await?;
     let config = crate::config(&server);
+    let config = Connector::new(config);
     let status = config.status.clone();
     let cancelled = tokio_util::sync::CancellationToken::new();
-    let task = tokio::spawn(pillion_cdc::Connector::run(config, cancelled.clone()));
+    let task = tokio::spawn(config.run(cancelled.clone()));
     crate::until("the slot", || status.snapshot().state == pillion_cdc::State::WaitingForBroker).await;
     let busy = "CREATE TABLE busy AS SELECT repeat('x', 500) FROM generate_series(1, 4000)";
     server.connect().await?.batch_execute(busy).await?;

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::outbox::{self, Interval, PruneError, PruneOptions, Pruned, Setup};
+use pillion_cdc::admin::coverage::PruneError;
+use pillion_cdc::admin::prune::{PruneOptions, Pruned};
+use pillion_cdc::admin::{health, prune};
+use pillion_cdc::setup::{Interval, Setup};
+use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -18,7 +21,7 @@ fn options() -> PruneOptions {
 }
 
 async fn prune(config: &ConnectorConfig) -> Result<Pruned> {
-    Ok(outbox::prune(config, &options()).await?.remove(0))
+    Ok(prune::prune(config, &options()).await?.remove(0))
 }
 
 async fn count(client: &Client, table: &str) -> Result<i64> {
@@ -49,13 +52,13 @@ async fn nothing_goes_while_the_connector_is_behind_and_the_old_goes_once_it_has
     }
     insert_old(&client, 300, 6).await?;
     let impatient = PruneOptions { wait: Duration::from_millis(600), ..options() };
-    let error = outbox::prune(&config, &impatient).await.unwrap_err();
+    let error = prune::prune(&config, &impatient).await.unwrap_err();
     assert!(matches!(error, PruneError::Behind { .. }), "{error}");
     assert!(error.to_string().contains("bytes short of"), "{error}");
     assert_eq!(count(&client, "outbox").await?, 301);
 
     recorder.accept(true);
-    let counted = outbox::prune(&config, &PruneOptions { dry_run: true, ..options() }).await?;
+    let counted = prune::prune(&config, &PruneOptions { dry_run: true, ..options() }).await?;
     assert_eq!((counted[0].rows, count(&client, "outbox").await?), (300, 301));
     assert_eq!(prune(&config).await?.rows, 300);
     assert_eq!(count(&client, "outbox").await?, 1);
@@ -94,7 +97,7 @@ async fn old_partitions_are_dropped_whole_and_the_coming_ones_made() -> Result<(
     let client = server.connect().await?;
     let config = config(&server);
     let setup = Setup { partitions: Some(Interval::Day), ..Setup::default() };
-    outbox::apply(&config.postgres, &config.source(), &setup).await?;
+    setup::apply(&config.postgres, &config.source(), &setup).await?;
     let days = |ago: i32, name: &str| {
         format!(
             "do $$ begin execute format('create table {name} partition of outbox for values from (%L) to (%L)',
@@ -122,7 +125,7 @@ async fn old_partitions_are_dropped_whole_and_the_coming_ones_made() -> Result<(
     assert!(pruned.partitions.is_empty() && pruned.kept[0].contains("outbox_old is in use"), "{pruned:?}");
     assert_eq!((pruned.kept.len(), pruned.rows), (2, 1), "rows one by one are in nobody's way");
     transaction.commit().await?;
-    let counted = outbox::prune(&config, &PruneOptions { dry_run: true, ..options() }).await?.remove(0);
+    let counted = prune::prune(&config, &PruneOptions { dry_run: true, ..options() }).await?.remove(0);
     let pruned = prune(&config).await?;
     assert_eq!(pruned.partitions, ["public.outbox_old", "public.outbox_busy"]);
     assert_eq!((counted.partitions, counted.rows, pruned.kept), (pruned.partitions, 0, vec![]));
@@ -138,10 +141,10 @@ async fn a_table_without_times_goes_by_its_commits_where_they_are_kept() -> Resu
     let mut server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     client.batch_execute("alter table outbox drop column created_at").await?;
     let dry = PruneOptions { dry_run: true, older_than: Duration::ZERO, ..options() };
-    let error = outbox::prune(&config, &dry).await.unwrap_err();
+    let error = prune::prune(&config, &dry).await.unwrap_err();
     assert!(error.to_string().contains("track_commit_timestamp"), "{error}");
     client.batch_execute("alter system set track_commit_timestamp = on").await?;
     server.kill()?;
@@ -152,7 +155,7 @@ async fn a_table_without_times_goes_by_its_commits_where_they_are_kept() -> Resu
     running.until_streaming().await;
     assert_eq!(prune(&config).await?.rows, 0, "it was written just now");
     let all = PruneOptions { older_than: Duration::ZERO, ..options() };
-    assert_eq!(outbox::prune(&config, &all).await?[0].rows, 1);
+    assert_eq!(prune::prune(&config, &all).await?[0].rows, 1);
     running.stop().await?;
     Ok(())
 }
@@ -164,13 +167,13 @@ async fn the_role_that_init_makes_may_prune() -> Result<()> {
     let mut config = config(&server);
     config.auto_init = false;
     let setup = Setup { role: Some("relay".to_owned()), partitions: Some(Interval::Day), ..Setup::default() };
-    outbox::apply(&config.postgres, &config.source(), &setup).await?;
+    setup::apply(&config.postgres, &config.source(), &setup).await?;
     config.postgres = server.url().replace("postgres@", "relay@").parse()?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
     insert_old(&client, 1, 30).await?;
     assert_eq!(prune(&config).await?.rows, 1);
-    let health = outbox::health(&config).await?;
+    let health = health::health(&config).await?;
     assert!(health.slot.is_some_and(|slot| slot.holder.is_some() && !slot.is_lost));
     running.stop().await?;
     Ok(())
@@ -181,9 +184,9 @@ async fn without_a_slot_nothing_is_known_to_be_published() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     client.batch_execute("select pg_drop_replication_slot('pillion')").await?;
-    let error = outbox::prune(&config, &options()).await.unwrap_err();
+    let error = prune::prune(&config, &options()).await.unwrap_err();
     assert!(matches!(error, PruneError::NoSlot(_)), "{error}");
     Ok(())
 }
@@ -202,7 +205,7 @@ async fn a_table_partitioned_by_numbers_is_pruned_and_one_that_is_not_replicated
     insert_old(&client, 1, 8).await?;
     client.batch_execute("create table beside as table outbox").await?;
     let beside = ConnectorConfig { tables: vec!["beside".parse()?], ..config.clone() };
-    let error = outbox::prune(&beside, &options()).await.unwrap_err();
+    let error = prune::prune(&beside, &options()).await.unwrap_err();
     assert!(matches!(error, PruneError::NotReplicated(_)), "{error}");
     assert_eq!((prune(&config).await?.rows, count(&client, "beside").await?), (1, 1));
     Ok(running.stop().await?)

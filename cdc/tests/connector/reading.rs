@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::outbox::{self, PruneOptions};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::admin::prune::PruneOptions;
+use pillion_cdc::admin::{prune, republish};
+use pillion_cdc::preflight::Check;
 use pillion_cdc::{ConnectorConfig, OnError, SnapshotMode, SourceMode};
 use pillion_test_postgres::Server;
 
@@ -58,7 +60,7 @@ async fn filters_domains_generated_columns_and_encodings_give_the_same_records_e
         publish_up_to(reading_tables(&config, SourceMode::Polling), &recorders[2], 3).await?;
         let republished = Recorder::idempotent();
         let idle = ConnectorConfig { slot: "idle".to_owned(), ..config };
-        outbox::republish_with(&idle, &"2020-01-01T00:00:00Z".parse()?, &republished).await?;
+        republish::republish_with(&idle, &"2020-01-01T00:00:00Z".parse()?, &republished).await?;
         for (path, recorder) in recorders.iter().chain([&republished]).enumerate() {
             let records: Vec<_> = recorder.events().into_iter().map(|event| (event.key, event.value)).collect();
             assert_eq!(records, [(Some(key.into()), Some("abc".into()))], "{encoding}, path {path}");
@@ -80,7 +82,7 @@ async fn prune_keeps_rows_that_a_filter_leaves_out() -> Result<()> {
     let running = start(config(&server), &recorder);
     let options =
         PruneOptions { older_than: Duration::ZERO, batch: 100, wait: Duration::from_secs(60), dry_run: false };
-    outbox::prune(&config(&server), &options).await?;
+    prune::prune(&config(&server), &options).await?;
     assert_eq!(client.query_one("select id::text from outbox", &[]).await?.get::<_, String>(0), id(1));
     Ok(running.stop().await?)
 }
@@ -164,7 +166,7 @@ async fn prepared_transactions_are_published_at_their_commit_by_a_two_phase_slot
     running.stop().await?;
     client.batch_execute("create extension pg_walinspect").await?;
     let republished = Recorder::idempotent();
-    outbox::republish_with(&config(&server), &from.parse()?, &republished).await?;
+    republish::republish_with(&config(&server), &from.parse()?, &republished).await?;
     assert_eq!((ids(&recorder), ids(&republished)), (vec![id(2)], vec![id(2)]));
     Ok(())
 }

@@ -244,8 +244,9 @@ async fn follower(server: &Server, broker: &TcpListener, mode: SourceMode) -> (R
     let bootstrap_servers = vec![broker.local_addr().unwrap().to_string()];
     let mut config = ConnectorConfig { bootstrap_servers, ..config(server) };
     config.source_options.mode = mode;
+    let config = Connector::new(config);
     let (leadership, cancelled, status) = (watch::Sender::new(None), CancellationToken::new(), config.status.clone());
-    let task = tokio::spawn(Connector::run_while_leader(config, "pillion", leadership.subscribe(), cancelled.clone()));
+    let task = tokio::spawn(config.run_while_leader("pillion", leadership.subscribe(), cancelled.clone()));
     until_state(&status, State::Standby).await;
     (Running { task, cancelled, status }, leadership)
 }

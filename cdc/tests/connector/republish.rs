@@ -1,8 +1,10 @@
 //! Publishing again what is still in the table.
 
 use anyhow::Result;
-use pillion_cdc::outbox::{self, RepublishError, RepublishFrom, Setup};
-use pillion_cdc::{ConnectorConfig, OnError};
+use pillion_cdc::admin::republish;
+use pillion_cdc::admin::republish::{RepublishError, RepublishFrom};
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, OnError, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -12,8 +14,8 @@ use crate::{config, id, ids, insert, server_version, start, until};
 async fn republished(config: &ConnectorConfig, from: &str) -> Result<Vec<String>> {
     let recorder = Recorder::idempotent();
     let from: RepublishFrom = from.parse()?;
-    let plan = outbox::plan(config, &from).await?;
-    let done = outbox::republish_with(config, &from, &recorder).await?;
+    let plan = republish::plan(config, &from).await?;
+    let done = republish::republish_with(config, &from, &recorder).await?;
     let planned: u64 = plan.tables.iter().map(|table| table.rows).sum();
     assert_eq!(planned, done.topics.values().sum::<u64>() + done.left_out.len() as u64);
     Ok(ids(&recorder))
@@ -41,13 +43,13 @@ async fn records_are_those_that_the_connector_sent_from_the_named_event_on() -> 
 
     let again = Recorder::idempotent();
     let from = RepublishFrom::Id(id(10));
-    let error = outbox::republish_with(&config, &from, &again).await.unwrap_err();
+    let error = republish::republish_with(&config, &from, &again).await.unwrap_err();
     assert!(matches!(error, RepublishError::Running { .. }), "{error}");
     assert!(again.events().is_empty());
     running.stop().await?;
     while text(&client, "select count(*)::text from pg_replication_slots where active").await? != "0" {}
 
-    outbox::republish_with(&config, &from, &again).await?;
+    republish::republish_with(&config, &from, &again).await?;
     let again = again.events();
     assert_eq!(again.len(), 1190);
     for (before, again) in before[10..].iter().zip(&again) {
@@ -55,7 +57,7 @@ async fn records_are_those_that_the_connector_sent_from_the_named_event_on() -> 
         assert_eq!(before.record_headers(), again.record_headers());
     }
     assert!(matches!(
-        outbox::plan(&config, &RepublishFrom::Id("none".to_owned())).await,
+        republish::plan(&config, &RepublishFrom::Id("none".to_owned())).await,
         Err(RepublishError::NoEvent { .. })
     ));
     Ok(())
@@ -66,7 +68,7 @@ async fn a_time_chooses_rows_by_their_column() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     for number in 0..4 {
         insert(&client, "outbox", number).await?;
         let day =
@@ -92,7 +94,7 @@ async fn a_position_chooses_rows_by_their_commits_and_in_their_order() -> Result
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     insert(&client, "outbox", 0).await?;
     // Begun before the position and committed after it, in a subtransaction, and after one that began later.
     let mut late = server.connect().await?;
@@ -106,14 +108,14 @@ async fn a_position_chooses_rows_by_their_commits_and_in_their_order() -> Result
     transaction.commit().await?;
 
     let from: RepublishFrom = position.parse()?;
-    let error = outbox::plan(&config, &from).await.unwrap_err();
+    let error = republish::plan(&config, &from).await.unwrap_err();
     assert!(error.to_string().contains("CREATE EXTENSION pg_walinspect"), "{error}");
     if server_version(&client).await? < 15 {
         return Ok(());
     }
     client.batch_execute("create extension pg_walinspect").await?;
     assert_eq!(republished(&config, &position).await?, [1, 2, 3].map(id));
-    let error = outbox::plan(&config, &"FF/0".parse()?).await.unwrap_err();
+    let error = republish::plan(&config, &"FF/0".parse()?).await.unwrap_err();
     assert!(matches!(error, RepublishError::NoWal { .. }), "{error}");
     Ok(())
 }
@@ -123,13 +125,13 @@ async fn a_row_no_record_can_be_made_of_stops_or_is_left_out_as_configured() -> 
     let server = Server::start().await?;
     let client = server.connect().await?;
     let mut config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     for number in 0..3 {
         insert(&client, "outbox", number).await?;
     }
     client.batch_execute(&format!("update outbox set aggregatetype = '/' where id = '{}'", id(1))).await?;
     let recorder = Recorder::idempotent();
-    let error = outbox::republish_with(&config, &RepublishFrom::Id(id(0)), &recorder).await.unwrap_err();
+    let error = republish::republish_with(&config, &RepublishFrom::Id(id(0)), &recorder).await.unwrap_err();
     assert!(error.to_string().contains(&id(1)), "{error}");
     assert_eq!(ids(&recorder), [id(0)]);
     config.on_error = OnError::Skip;
@@ -142,7 +144,7 @@ async fn an_event_is_a_moment_for_every_table_and_a_transaction_keeps_its_order(
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = ConnectorConfig { tables: vec!["outbox".parse()?, "second".parse()?], ..config(&server) };
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     insert(&client, "second", 0).await?;
     insert(&client, "outbox", 1).await?;
     client.batch_execute("begin").await?;
@@ -161,7 +163,7 @@ async fn a_restarted_sequence_neither_reorders_nor_omits_rows() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     for first_number in [1, 1000] {
         client.batch_execute(&format!("truncate outbox; alter table outbox alter seq restart {first_number}")).await?;
         for number in 0..2 {
@@ -181,7 +183,7 @@ async fn a_sequence_that_was_restarted_and_then_advanced_neither_reorders_nor_om
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    outbox::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
     for (number, sequence) in [(0, 1000), (1, 1001), (2, 1), (3, 2), (4, 2000)] {
         client.batch_execute(&format!("alter table outbox alter seq restart {sequence}")).await?;
         insert(&client, "outbox", number).await?;

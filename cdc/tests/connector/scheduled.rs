@@ -3,10 +3,11 @@
 mod obstacles;
 
 use anyhow::Result;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::internal::{ScheduleStatus, apply_schedule, schedule_status};
-use pillion_cdc::outbox::{self, Setup};
-use pillion_cdc::{Connector, ConnectorConfig, Status};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
+use pillion_cdc::setup::Setup;
+use pillion_cdc::setup::scheduled::apply_schedule;
+use pillion_cdc::{Connector, ConnectorConfig, ScheduleStatus, Status, setup};
 use pillion_test_postgres::{HeldPort, PgBouncer, Server};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
@@ -69,12 +70,12 @@ async fn count(client: &Client, rows: &str) -> Result<i64> {
 
 async fn until_status(status: &Status, condition: impl Fn(&ScheduleStatus) -> bool) -> ScheduleStatus {
     for _ in 0..6000 {
-        if let Some(found) = schedule_status(status).filter(&condition) {
+        if let Some(found) = status.schedule_status().filter(&condition) {
             return found;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
-    panic!("unexpected status: {:?}, {:?}", schedule_status(status), status.snapshot().last_error);
+    panic!("unexpected status: {:?}, {:?}", status.schedule_status(), status.snapshot().last_error);
 }
 
 async fn until_blocked(status: &Status, reason: &str) -> String {
@@ -313,7 +314,7 @@ async fn the_role_of_init_can_release_and_a_missing_privilege_is_named() -> Resu
     let (server, recorder) = (Server::start().await?, Recorder::default());
     let (client, admin) = (server.connect().await?, config(&server));
     client.batch_execute(&format!("create table outbox ({COLUMNS}, number serial)")).await?;
-    outbox::apply(&admin.postgres, &admin.source(), &Setup { role: Some("relay".into()), ..Setup::default() }).await?;
+    setup::apply(&admin.postgres, &admin.source(), &Setup { role: Some("relay".into()), ..Setup::default() }).await?;
     apply_schedule(&admin, Some("relay")).await?;
     client.batch_execute(&format!("revoke select on outbox from relay; {}", due(0))).await?;
     let postgres = server.url().replace("postgres@", "relay@").parse()?;
@@ -346,7 +347,7 @@ async fn polling_through_pgbouncer_publishes_events_that_were_overdue_at_its_fir
     recorder.until_id(&id(200)).await;
     running.stop().await?;
     client.batch_execute(&due(201)).await?;
-    let _running = start(ConnectorConfig { status: Status::default(), ..config }, &recorder);
+    let _running = start(config, &recorder);
     recorder.until_id(&id(201)).await;
     assert_eq!(ids(&recorder), (1..=201).filter(|n| *n != 50).map(id).collect::<Vec<_>>());
     Ok(())
@@ -356,8 +357,9 @@ async fn polling_through_pgbouncer_publishes_events_that_were_overdue_at_its_fir
 async fn overdue_events_are_reported_while_the_connector_waits_or_is_paused() -> Result<()> {
     let (server, no_broker) = (Server::start().await?, HeldPort::any()?);
     let config = ConnectorConfig { bootstrap_servers: vec![no_broker.address().to_string()], ..config(&server) };
+    let config = Connector::new(config);
     let (client, status, cancelled) = (server.connect().await?, config.status.clone(), CancellationToken::new());
-    let task = tokio::spawn(Connector::run_on_thread(config, cancelled.clone()));
+    let task = tokio::spawn(config.run_on_thread(cancelled.clone()));
     for (number, reason) in [(1, "waiting for the broker"), (2, "paused")] {
         until_blocked(&status, reason).await;
         client.batch_execute(&schedule(number, number, "now() - n * interval '1 hour'")).await?;

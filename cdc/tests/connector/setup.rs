@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::checks::{self, CheckFailure};
-use pillion_cdc::{ConnectorConfig, ConnectorError, PostgresUrl, State, outbox};
+use pillion_cdc::preflight::CheckFailure;
+use pillion_cdc::{ConnectorConfig, ConnectorError, PostgresUrl, State};
 
 use crate::recorder::Recorder;
 use crate::{config, id, insert, start, until};
+use pillion_cdc::admin::doctor;
+use pillion_cdc::{preflight, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
 async fn failures(server: &Server, config: &ConnectorConfig) -> Result<Vec<CheckFailure>> {
-    Ok(checks::run(&server.url().parse()?, &config.source()).await?)
+    Ok(preflight::run(&server.url().parse()?, &config.source()).await?)
 }
 
 #[tokio::test]
@@ -49,9 +51,9 @@ async fn each_missing_part_is_named_with_its_fix_until_nothing_is_missing() -> R
     assert!(matches!(&found[..], [CheckFailure::NotPublished { .. }, CheckFailure::NoSlot { .. }]), "{found:?}");
 
     client.batch_execute("drop table outbox").await?;
-    let setup = outbox::Setup { role: Some("relay".to_owned()), ..outbox::Setup::default() };
+    let setup = setup::Setup { role: Some("relay".to_owned()), ..setup::Setup::default() };
     for _ in 0..2 {
-        outbox::apply(&server.url().parse()?, &config.source(), &setup).await?;
+        setup::apply(&server.url().parse()?, &config.source(), &setup).await?;
         assert_eq!(failures(&server, &config).await?, []);
     }
     Ok(())
@@ -63,8 +65,8 @@ async fn the_role_that_init_makes_is_enough_and_an_ordinary_one_is_not() -> Resu
     let client = server.connect().await?;
     let mut config = config(&server);
     config.auto_init = false;
-    let setup = outbox::Setup { role: Some("relay".to_owned()), ..outbox::Setup::default() };
-    outbox::apply(&config.postgres, &config.source(), &setup).await?;
+    let setup = setup::Setup { role: Some("relay".to_owned()), ..setup::Setup::default() };
+    setup::apply(&config.postgres, &config.source(), &setup).await?;
     client.batch_execute("create role ordinary login").await?;
 
     config.postgres = server.url().replace("postgres@", "ordinary@").parse()?;
@@ -175,7 +177,7 @@ async fn a_server_that_is_too_old_is_refused_with_its_version() -> Result<()> {
     let server = Server::start().await?;
     let config = config(&server);
     crate::tls::refusal(&config, "version 14 or later is required").await?;
-    let findings = checks::examine_database(&config).await;
+    let findings = doctor::examine_database(&config).await;
     assert!(findings[0].message.contains("is PostgreSQL 13"), "{findings:?}");
     Ok(())
 }
@@ -201,7 +203,7 @@ async fn a_table_made_while_the_slot_is_neither_fails_the_setup_nor_leaves_an_un
     };
 
     // Its statements but for the slot's, so that those do not wait.
-    outbox::apply(&server.url().parse()?, &config.source(), &outbox::Setup::default()).await?;
+    setup::apply(&server.url().parse()?, &config.source(), &setup::Setup::default()).await?;
     other.batch_execute("select pg_drop_replication_slot('pillion')").await?;
     let first_number = number(&first).await?;
     let recorder = Recorder::default();

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::checks::{Check, Verdict};
-use pillion_cdc::internal::backup::{Rewind, SlotCopyError, copy_slot, drop_copy, list_copies, pause, rewind_slot};
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::backup::{Rewind, SlotCopyError, copy_slot, drop_copy, list_copies, pause, rewind_slot};
+use pillion_cdc::preflight::Check;
 use pillion_cdc::{Connector, ConnectorConfig, Delivery, SourceMode, State};
 use pillion_test_postgres::Server;
 use tokio::net::TcpListener;
@@ -17,11 +18,11 @@ use crate::{Running, config, confirmed_flush, id, ids, init, insert, publish_up_
 
 const HISTORY: &str = "1a2b3c4d";
 
-fn at_least_once(server: &Server) -> ConnectorConfig {
-    ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config(server) }
+fn at_least_once(server: &Server) -> Connector {
+    Connector::new(ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config(server) })
 }
 
-async fn stream(config: &ConnectorConfig) -> (Running, Recorder) {
+async fn stream(config: &Connector) -> (Running, Recorder) {
     let recorder = Recorder::idempotent();
     let running = start(config.clone(), &recorder);
     running.until_streaming().await;
@@ -73,7 +74,7 @@ async fn a_rewind_replays_exactly_the_events_after_the_cut_and_can_be_repeated()
 #[tokio::test]
 async fn only_the_streaming_process_changes_copies_and_doctor_shows_them() -> Result<()> {
     let server = Server::start_with(&["max_replication_slots=3"]).await?;
-    let named = || ConnectorConfig { slot: "s".repeat(63), ..at_least_once(&server) };
+    let named = || Connector::new(ConnectorConfig { slot: "s".repeat(63), ..at_least_once(&server).config });
     let (config, rehearsal) = (named(), named());
     let (running, recorder) = stream(&config).await;
     for number in [1, u64::MAX, 1] {
@@ -81,7 +82,7 @@ async fn only_the_streaming_process_changes_copies_and_doctor_shows_them() -> Re
     }
     let copies = list_copies(&rehearsal).await?;
     assert_eq!(Vec::from_iter(copies.iter().map(|copy| copy.number)), [1, u64::MAX]);
-    assert!(list_copies(&ConnectorConfig { slot: "s".repeat(62), ..named() }).await?.is_empty());
+    assert!(list_copies(&Connector::new(ConnectorConfig { slot: "s".repeat(62), ..named().config })).await?.is_empty());
     assert!(matches!(copy_slot(&config, HISTORY, 2).await, Err(SlotCopyError::NoFreeSlot)));
     assert_says(&config, Check::Capacity, Verdict::Passed, "copy for backup 1, retains").await;
     assert_says(&config, Check::Capacity, Verdict::Warning, "no replication slot is free").await;
@@ -144,7 +145,7 @@ async fn each_server_is_rewound_only_with_its_own_copy() -> Result<()> {
     let standby = servers[0].standby("standby", &[]).await?;
     let other_database = format!("postgresql://postgres@127.0.0.1:{}/template1", servers[0].port());
     for url in [servers[1].url(), standby.url(), other_database] {
-        let mut wrong = ConnectorConfig { postgres: url.parse()?, ..at_least_once(&servers[0]) };
+        let mut wrong = Connector::new(ConnectorConfig { postgres: url.parse()?, ..at_least_once(&servers[0]).config });
         assert!(matches!(rewind_slot(&wrong, &copies[..1]).await, Err(SlotCopyError::OtherServer { .. })), "{url}");
         wrong.adopt_slot = true;
         assert!(matches!(rewind_slot(&wrong, &copies[..1]).await?, Rewind::Gap(_)));
@@ -213,11 +214,11 @@ async fn a_connector_that_cannot_pause_is_rewound_to_its_acknowledged_position()
 async fn an_acknowledged_position_counts_only_in_its_leadership_term() -> Result<()> {
     let (server, broker) = (Server::start().await?, TcpListener::bind("127.0.0.1:0").await?);
     let bootstrap_servers = vec![broker.local_addr()?.to_string()];
-    let config = ConnectorConfig { bootstrap_servers, ..at_least_once(&server) };
+    let config = Connector::new(ConnectorConfig { bootstrap_servers, ..at_least_once(&server).config });
     // The member only tracks the terms. A connector with a recorder publishes in its place, with the same status.
     config.status.suspend();
     let (leadership, cancelled) = (watch::Sender::new(Some(1)), CancellationToken::new());
-    let member = Connector::run_while_leader(config.clone(), "pillion", leadership.subscribe(), cancelled.clone());
+    let member = config.clone().run_while_leader("pillion", leadership.subscribe(), cancelled.clone());
     let member = tokio::spawn(member);
     let until_state = async |state| until("the state", || config.status.snapshot().state == state).await;
     until_state(State::Stopped).await;
@@ -250,9 +251,9 @@ async fn a_polling_connector_does_not_resume_beside_the_original() -> Result<()>
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
     config.adopt_slot = true;
-    assert!(matches!(rewind_slot(&config, &[]).await, Err(SlotCopyError::Polled { .. })));
+    assert!(matches!(rewind_slot(&config.clone().into(), &[]).await, Err(SlotCopyError::Polled { .. })));
     running.stop().await?;
-    assert!(gap(&config).await?.contains("--since all"));
+    assert!(gap(&config.into()).await?.contains("--since all"));
     Ok(())
 }
 
@@ -272,7 +273,7 @@ async fn a_copy_is_not_charged_for_the_wal_that_the_slot_retains() -> Result<()>
     Ok(())
 }
 
-async fn gap(config: &ConnectorConfig) -> Result<String> {
+async fn gap(config: &Connector) -> Result<String> {
     let Rewind::Gap(text) = rewind_slot(config, &[]).await? else { anyhow::bail!("there is no gap") };
     Ok(text)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
-use pillion_cdc::{ConnectorConfig, ConnectorError, Lsn, Progress, SnapshotMode, Status};
+use pillion_cdc::{ConnectorConfig, ConnectorError, Lsn, Progress, SnapshotMode};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -192,8 +192,7 @@ async fn a_snapshot_among_writers_neither_loses_nor_repeats_a_row_though_the_con
     let recorder = Recorder::default();
     let mut lifetime = Duration::from_millis(20);
     loop {
-        let mut config = initial(&server);
-        config.status = Status::default();
+        let config = initial(&server);
         let running = start(config, &recorder);
         if writers.is_empty() {
             until("every row", || ids(&recorder).len() as u64 >= WRITERS * ROWS).await;

@@ -4,7 +4,8 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use pillion_cdc::{ConnectorConfig, SnapshotRequest, TableSnapshotState, request_snapshot};
+use pillion_cdc::admin::snapshot::{SnapshotRequest, request_snapshot};
+use pillion_cdc::{ConnectorConfig, TableSnapshotState};
 use pillion_test_postgres::Server;
 use serde_json::{Value, json};
 use tokio_postgres::Client;

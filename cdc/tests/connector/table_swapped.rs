@@ -1,7 +1,8 @@
 //! An outbox table that becomes another one while the connector runs: rows are read by the name that their table had.
 
 use anyhow::Result;
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::setup;
+use pillion_cdc::setup::Setup;
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
@@ -12,7 +13,7 @@ async fn a_table_made_anew_or_swapped_under_the_connector_costs_no_row_that_was_
     let server = Server::start().await?;
     let mut client = server.connect().await?;
     let config = config(&server);
-    let statements = outbox::init_statements(&config.source(), &Setup::default());
+    let statements = setup::init_statements(&config.source(), &Setup::default());
     let (make, publish) = (&statements[0], &statements[2]);
     assert!(make.contains("CREATE TABLE") && publish.contains("ADD TABLE"), "{statements:?}");
     let recorder = Recorder::default();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use pillion_cdc::{ConnectorConfig, ConnectorError, checks};
+use pillion_cdc::{ConnectorConfig, ConnectorError, preflight};
 use pillion_test_postgres::Server;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 
@@ -244,10 +244,11 @@ async fn each_refusal_says_what_to_do_and_nothing_says_the_password() -> Result<
 
 /// Everything the refused connector says, whose message must contain `expected`.
 pub(crate) async fn refusal(config: &ConnectorConfig, expected: &str) -> Result<String> {
-    let checked = checks::run(&config.postgres, &config.source()).await.unwrap_err();
-    let error = start(config.clone(), &Recorder::default()).task.await?.unwrap_err();
+    let checked = preflight::run(&config.postgres, &config.source()).await.unwrap_err();
+    let running = start(config.clone(), &Recorder::default());
+    let error = running.task.await?.unwrap_err();
     assert!(matches!(error, ConnectorError::Postgres(_)), "{error:?}");
-    let status = config.status.snapshot().last_error.unwrap_or_default();
+    let status = running.status.snapshot().last_error.unwrap_or_default();
     assert!(status.contains(expected), "{expected}: {status}");
     let mut said = format!("{config:?}\n{} {:?} {status}\n", config.postgres, config.postgres);
     for error in [&checked as &dyn std::error::Error, &error] {

@@ -34,6 +34,14 @@ impl Admin {
         Ok(response.cluster_authorized_operations.max(0))
     }
 
+    /// Whether ACLs may hide topics and groups from a listing. Kafka's protocol does not report that, but normally only a
+    /// user whom no ACL restricts may act as a broker.
+    pub async fn is_restricted(&self) -> bool {
+        self.cluster_operations()
+            .await
+            .is_ok_and(|allowed| allowed & (1 << crate::AclOperation::ClusterAction as i32) == 0)
+    }
+
     /// The directories in which a broker keeps its logs, with what each partition takes.
     ///
     /// # Errors

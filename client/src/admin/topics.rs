@@ -145,27 +145,31 @@ impl Admin {
         })
         .await
     }
-}
 
-/// The operations that a client may perform on a topic, as in [`Admin::cluster_operations`]; `None` if the topic
-/// does not exist. The cluster logs no denial if the client may describe the topic.
-///
-/// # Errors
-/// As [`Admin::describe_topics`].
-pub async fn topic_operations(admin: &Admin, topic: &str) -> Result<Option<i32>, AdminError> {
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { topic_id: Uuid::nil(), name: Some(topic.to_owned()) }]),
-        allow_auto_topic_creation: false,
-        include_topic_authorized_operations: true,
-        ..MetadataRequest::default()
-    };
-    let described = admin.ask(Route::Any, &request, |_| ErrorCode::None).await?.topics.pop();
-    let Some(described) = described.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
-        return Ok(None);
-    };
-    refused("Metadata", topic, described.error_code, None)?;
-    // A cluster that does not report them may allow any.
-    Ok(Some(if described.topic_authorized_operations < 0 { i32::MAX } else { described.topic_authorized_operations }))
+    /// The operations that a client may perform on a topic, as in [`Admin::cluster_operations`]; `None` if the topic
+    /// does not exist. The cluster logs no denial if the client may describe the topic.
+    ///
+    /// # Errors
+    /// As [`Admin::describe_topics`].
+    pub async fn topic_operations(&self, topic: &str) -> Result<Option<i32>, AdminError> {
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataRequestTopic { topic_id: Uuid::nil(), name: Some(topic.to_owned()) }]),
+            allow_auto_topic_creation: false,
+            include_topic_authorized_operations: true,
+            ..MetadataRequest::default()
+        };
+        let described = self.ask(Route::Any, &request, |_| ErrorCode::None).await?.topics.pop();
+        let Some(described) = described.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code()) else {
+            return Ok(None);
+        };
+        refused("Metadata", topic, described.error_code, None)?;
+        // A cluster that does not report them may allow any.
+        Ok(Some(if described.topic_authorized_operations < 0 {
+            i32::MAX
+        } else {
+            described.topic_authorized_operations
+        }))
+    }
 }
 
 fn creatable(topic: NewTopic) -> CreatableTopic {

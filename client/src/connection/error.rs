@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use pillion_wire::{DecodeError, EncodeError, ErrorCode};
 use thiserror::Error;
 

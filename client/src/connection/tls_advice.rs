@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use rustls::{AlertDescription, CertificateError};
 
 /// What to do about a TLS session that failed.

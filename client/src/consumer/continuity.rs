@@ -9,22 +9,24 @@ use uuid::Uuid;
 use super::Consumer;
 use crate::connection::Connection;
 
-/// Whether a partition has been fetched over a second connection, or under a second topic id. Records that were polled
-/// since then may be of another log.
-#[must_use]
-pub fn has_changed_source(consumer: &Consumer) -> bool {
-    consumer.has_changed_source
-}
+impl Consumer {
+    /// Whether a partition has been fetched over a second connection, or under a second topic id. Records that were polled
+    /// since then may be of another log.
+    #[must_use]
+    pub fn has_changed_source(&self) -> bool {
+        self.has_changed_source
+    }
 
-/// For each partition, numbers that identify the batch at the offset of its last seek, even if that has a marker or
-/// aborted or unreadable records. `None` until it is fetched, and if compaction has removed any of its records.
-pub fn start_batches(consumer: &Consumer) -> impl Iterator<Item = Option<[i64; 3]>> {
-    consumer.assigned.iter().map(|assigned| assigned.start_batch)
-}
+    /// For each partition, numbers that identify the batch at the offset of its last seek, even if that has a marker or
+    /// aborted or unreadable records. `None` until it is fetched, and if compaction has removed any of its records.
+    pub fn start_batches(&self) -> impl Iterator<Item = Option<[i64; 3]>> {
+        self.assigned.iter().map(|assigned| assigned.start_batch)
+    }
 
-/// Each partition's [`Consumer::position`], in the order of the assignment.
-pub fn positions(consumer: &Consumer) -> impl Iterator<Item = Option<i64>> {
-    consumer.assigned.iter().map(super::Assigned::position)
+    /// Each partition's [`Consumer::position`], in the order of the assignment.
+    pub fn next_offsets(&self) -> impl Iterator<Item = Option<i64>> {
+        self.assigned.iter().map(super::Assigned::position)
+    }
 }
 
 /// The topic id and the connection of a fetch.

@@ -14,7 +14,7 @@ use super::assigned::Reaction;
 use super::continuity::Source;
 use super::merging::{Backlog, Next};
 use super::request::{self, Wanted};
-use super::{Consumer, Side, rationing};
+use super::{Consumer, Side};
 use crate::connection::{Connection, ConnectionError};
 
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ pub(super) struct Fetch {
 impl Consumer {
     /// Sends a fetch to every broker that has none under way and leads partitions with nothing left to hand out.
     pub(super) fn send_fetches(&mut self) {
-        if rationing::needs_large_fetch(self) {
+        if self.needs_large_fetch() {
             return;
         }
         let now = Instant::now();

@@ -10,11 +10,6 @@ use super::{Assigned, Consumer};
 const END_VALIDITY: Duration = Duration::from_secs(2);
 const FETCH_BYTES_MIN: i32 = 16 << 10;
 
-/// Makes polls return older batches first, across partitions. An unavailable partition then holds up the others.
-pub fn merge_by_time(consumer: &mut Consumer) {
-    consumer.is_merging = true;
-}
-
 /// The knowledge about a partition's unread batches, as of its last fetch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Backlog {
@@ -79,5 +74,10 @@ impl Consumer {
             }
         }
         share.max(FETCH_BYTES_MIN)
+    }
+
+    /// Makes polls return older batches first, across partitions. An unavailable partition then holds up the others.
+    pub fn merge_by_time(&mut self) {
+        self.is_merging = true;
     }
 }

@@ -227,7 +227,7 @@ impl Consumer {
             }
             self.look_up_starts();
             self.send_fetches();
-            if Instant::now() >= deadline || rationing::needs_large_fetch(self) {
+            if Instant::now() >= deadline || self.needs_large_fetch() {
                 return Ok(Vec::new());
             }
             if self.client.connector.cancelled.is_cancelled() {

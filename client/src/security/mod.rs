@@ -131,13 +131,6 @@ struct Redirect {
     local: String,
 }
 
-/// Makes connections to `advertised` go to `local`. With TLS, `advertised` is tried first, and its name is verified in either case.
-///
-/// It is stored with the credentials because both belong to one listener, and are replaced together.
-pub fn redirect(config: &mut SecurityConfig, advertised: String, local: String) {
-    config.redirect = (advertised != local).then_some(Redirect { advertised, local });
-}
-
 impl Default for SecurityConfig {
     fn default() -> Self {
         SETTINGS.with_defaults(Self {
@@ -346,6 +339,13 @@ impl SecurityConfig {
         let store = if chain == key { KeyStore::new(chain) } else { KeyStore::from_parts(chain, key) };
         let store = store.with_password(self.key_store_password.as_ref().map(Secret::expose));
         Some(store.with_key_password(self.key_password.as_ref().map(Secret::expose)))
+    }
+
+    /// Makes connections to `advertised` go to `local`. With TLS, `advertised` is tried first, and its name is verified in either case.
+    ///
+    /// It is stored with the credentials because both belong to one listener, and are replaced together.
+    pub fn redirect(&mut self, advertised: String, local: String) {
+        self.redirect = (advertised != local).then_some(Redirect { advertised, local });
     }
 }
 

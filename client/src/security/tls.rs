@@ -3,8 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
-use pillion_tls::{KeyStore, Protocols, TrustStore};
+use pillion_tls::{ClientSettings, KeyStore, Protocols, ReloadingClientConfig, Trust, TrustSource, TrustStore};
 use pillion_trace_context::http_client;
 use rustls::ClientConfig;
 

@@ -209,20 +209,17 @@ impl Transaction {
         }
         TransactionOutcome { told, dispatch: dispatch.clone() }
     }
-}
 
-/// As [`Transaction::send_all`], for a transaction's last records. After a success, the caller must call
-/// [`Transaction::commit`] and nothing else, because pillion's broker commits a transaction that fits into one request at once.
-/// A record may report a failure although it was committed, so only the transaction's outcome counts.
-///
-/// # Errors
-/// As [`Transaction::send_all`].
-pub async fn send_last(
-    transaction: &Transaction,
-    records: Vec<(ProducerRecord, Option<Watch>)>,
-) -> Result<(), ProduceError> {
-    let sequel = if transaction.offsets.is_empty() { Sequel::Commit } else { Sequel::Unknown };
-    transaction.producer.send_all_in(transaction.number, &transaction.group, records, sequel).await
+    /// As [`Transaction::send_all`], for a transaction's last records. After a success, the caller must call
+    /// [`Transaction::commit`] and nothing else, because pillion's broker commits a transaction that fits into one request at once.
+    /// A record may report a failure although it was committed, so only the transaction's outcome counts.
+    ///
+    /// # Errors
+    /// As [`Transaction::send_all`].
+    pub async fn send_last(&self, records: Vec<(ProducerRecord, Option<Watch>)>) -> Result<(), ProduceError> {
+        let sequel = if self.offsets.is_empty() { Sequel::Commit } else { Sequel::Unknown };
+        self.producer.send_all_in(self.number, &self.group, records, sequel).await
+    }
 }
 
 impl Drop for Transaction {

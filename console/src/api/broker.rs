@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
-use pillion_broker::internal::{broker_settings, security_settings};
+use pillion_broker::{broker_settings, security_settings};
 use pillion_client::{BrokerDescription, ConfigResource};
 use pillion_trace_context::telemetry::{RecentWarning, recent_warnings};
 use serde_json::{Value, json};

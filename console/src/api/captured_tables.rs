@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, Page, connectors};
-use crate::internal::{CapturedTable, Staleness, TableSnapshot};
+use crate::documents::{CapturedTable, Staleness, TableSnapshot};
 use crate::memory::Reservation;
 
 /// The connector whose tables are listed; all connectors by default.

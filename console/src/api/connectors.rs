@@ -3,15 +3,16 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use pillion_cdc::SourceMode;
-use pillion_cdc::outbox::{self, SlotHealth, TableHealth};
+use pillion_cdc::admin::health;
+use pillion_cdc::admin::health::{SlotHealth, TableHealth};
 use pillion_trace_context::redact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::{ApiError, with_causes};
 use super::{Api, Command};
+use crate::documents::Pause;
 use crate::history::now_ms;
-use crate::internal::Pause;
 use crate::metrics::state_name;
 use crate::schedule;
 use crate::watched::{Watched, WatchedConnector};
@@ -35,7 +36,7 @@ pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>)
     let mut document = summary(&connector, &api.watched);
     // Captured tables are listed by `/api/captured-tables`, which is paged and applies the ACLs.
     let is_outbox = !connector.config.capture.is_enabled();
-    let health = match outbox::health(&connector.config).await {
+    let health = match health::health(&connector.config).await {
         Ok(health) => json!({
             "serverLsn": health.server.to_string(),
             "slot": health.slot.as_ref().map(slot),
@@ -102,12 +103,12 @@ pub(super) fn summary(connector: &WatchedConnector, watched: &Watched) -> Value 
         "openDeadLetters": watched.open_letters(&connector.name),
         "staleTables": connector.status.tables().filter(|table| table.stale.is_some()).count(),
         "schedule": schedule::summary(connector, watched),
-        "lacksTraceContext": pillion_cdc::internal::lacks_trace_context(&connector.status),
+        "lacksTraceContext": connector.status.lacks_trace_context(),
         "sessions": seen.sessions,
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),
         "lastError": seen.last_error.map(shown),
-        "pruneError": pillion_cdc::internal::prune_error(&connector.status).map(shown),
+        "pruneError": connector.status.prune_error().map(shown),
         "suspendedSinceMs": connector.status.suspended_since_ms(),
         "paused": connector.status.pause().map(|pause| Pause {
             reason: shown(pause.reason), since_ms: pause.since_ms, attempts: pause.attempts,

@@ -9,10 +9,9 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use pillion_cdc::internal::letters::{
-    self, Correction, Count, Letter, LetterError, LetterState, Outcome, Owner, Resolver,
-};
-use pillion_cdc::outbox::{DeadLetter, WriteBackError};
+use pillion_cdc::admin::dead_letter::{DeadLetter, WriteBackError};
+use pillion_cdc::admin::letters;
+use pillion_cdc::admin::letters::{Correction, Count, Letter, LetterError, LetterState, Outcome, Owner, Resolver};
 use pillion_client::{Client, ConsumedRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};

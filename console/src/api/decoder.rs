@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::lookup::{fetch_schema, writes_avro_to};
+use pillion_cdc::Connector;
+use pillion_cdc::registry::{fetch_schema, writes_avro_to};
 use tokio::runtime::Handle;
 
 use super::avro::Schema;
@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Decoder {
-    connectors: Vec<Arc<ConnectorConfig>>,
+    connectors: Vec<Arc<Connector>>,
     /// The connector of the current topic.
     selected: Option<usize>,
     schemas: HashMap<(usize, u32), Result<Schema, String>>,
@@ -31,7 +31,7 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(connectors: Vec<Arc<ConnectorConfig>>, memory: usize) -> Self {
+    pub(super) fn new(connectors: Vec<Arc<Connector>>, memory: usize) -> Self {
         Self { connectors, bytes_max: (memory / 32).min(1 << 20), ..Self::default() }
     }
 

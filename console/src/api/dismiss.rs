@@ -5,9 +5,8 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use pillion_broker::internal::losses;
-use pillion_cdc::internal::subscription::dismiss_handled;
-use pillion_cdc::internal::{accepted_gap, dismiss_gap};
+use pillion_broker::{BrokerObserver, losses};
+use pillion_cdc::subscription::dismiss_handled;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -37,8 +36,8 @@ pub(super) async fn dismiss(
         handled.is_some_and(|events| events.dismissal_id == id)
     };
     let mut connectors = api.watched.connectors().into_iter();
-    if let Some(connector) = connectors.find(|it| accepted_gap(&it.status).is_some_and(|gap| gap.id == id)) {
-        if !dismiss_gap(&connector.status, &id).await {
+    if let Some(connector) = connectors.find(|it| it.status.accepted_gap().is_some_and(|gap| gap.id == id)) {
+        if !connector.status.dismiss_gap(&id).await {
             let reason = "the connector stores a dismissal with its progress; try again when it publishes";
             return Err(ApiError::new(StatusCode::CONFLICT, reason));
         }
@@ -47,7 +46,7 @@ pub(super) async fn dismiss(
             return Err(ApiError::missing("further events have been listed; `pillion status` shows their id"));
         }
         subscription.status.clear_handled_undone();
-    } else if let Some(directory) = api.watched.broker().as_ref().and_then(losses::directory) {
+    } else if let Some(directory) = api.watched.broker().as_ref().and_then(BrokerObserver::data_directory) {
         memory
             .run_blocking(move || losses::dismiss(&directory, &id))
             .await?

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use axum::extract::State;
 use axum::{Extension, Json};
 use pillion_broker::BrokerObserver;
-use pillion_cdc::internal::authorship::{claim_recall, recall_destinations, sends_to};
+use pillion_cdc::admin::destinations::recall_destinations;
 use serde::Serialize;
 
 use super::Api;
@@ -75,17 +75,17 @@ pub(super) async fn describe(
 /// The response does not wait for this, because a database may be down. A later one has the result.
 fn recall_in_background(watched: &Watched) {
     let mut due = watched.connectors();
-    due.retain(|connector| claim_recall(&connector.status));
+    due.retain(|connector| connector.status.claim_recall());
     tokio::spawn(async move {
         for connector in due {
-            Box::pin(recall_destinations(&connector.config)).await;
+            Box::pin(recall_destinations(&connector)).await;
         }
     });
 }
 
 /// Dead letters are shown as waiting at their connector, so their topic is not a destination.
 fn is_destination(connector: &WatchedConnector, topic: &str) -> bool {
-    topic != connector.config.dead_letter_topic && sends_to(&connector.status, topic)
+    topic != connector.config.dead_letter_topic && connector.status.sends_to(topic)
 }
 
 impl Flow {

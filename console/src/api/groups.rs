@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::BrokerObserver;
-use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
 use pillion_client::{GroupMember, Offset, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -197,7 +197,7 @@ fn too_slow() -> ApiError {
 
 fn scanner(api: &Api, topic: &str, filter: Filter, field_bytes_max: usize, memory: &Reservation) -> Scanner {
     let mut decoder =
-        Decoder::new(api.watched.connectors().into_iter().map(|one| one.config).collect(), memory.bytes());
+        Decoder::new(api.watched.connectors().into_iter().map(|one| one.handle).collect(), memory.bytes());
     decoder.select(topic);
     Scanner { filter, decoder, field_bytes_max, memory: memory.bytes(), deadline: Instant::now() + SEARCH_MAX }
 }

@@ -31,7 +31,7 @@ mod scan;
 mod search;
 mod share_group;
 mod subscriptions;
-pub(crate) mod timeline;
+pub mod timeline;
 mod topic_admin;
 mod topics;
 mod traces;

@@ -103,7 +103,7 @@ pub(super) async fn produce(
 pub(super) fn is_protected(topic: &TopicDescription) -> bool {
     topic.is_internal
         || SourceName::is_progress_topic(&topic.name)
-        || topic.name.starts_with(&pillion_cdc::internal::letters::state_topic(""))
+        || topic.name.starts_with(&pillion_cdc::admin::letters::state_topic(""))
 }
 
 fn bytes(payload: Payload) -> Result<Bytes, ApiError> {

@@ -5,9 +5,9 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use pillion_client::internal::lag::stored_offsets;
-use pillion_client::internal::reset::{self, ResetError};
-use pillion_client::{GroupError, IsolationLevel};
+use pillion_client::lag::stored_offsets;
+use pillion_client::reset::ResetError;
+use pillion_client::{GroupError, IsolationLevel, reset};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use pillion_broker::internal::{group_settings, in_flight};
+use pillion_broker::group_settings;
 use pillion_client::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
@@ -41,7 +41,7 @@ pub(super) async fn describe(
         settings => settings?,
     };
     let broker = api.watched.broker().filter(|_| !api.watched.is_follower());
-    let (ranges, total) = memory.run_blocking(move || Some(in_flight(&broker?, &name, Page::LIMIT))).await?.unzip();
+    let (ranges, total) = memory.run_blocking(move || Some(broker?.in_flight(&name, Page::LIMIT))).await?.unzip();
     let records = ranges.iter().flatten().map(|range| {
         json!({
             "topic": *range.topic,

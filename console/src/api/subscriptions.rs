@@ -6,16 +6,15 @@
 use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
-use pillion_cdc::internal::subscription::{
-    self, Choice, Queue, Redelivery, Selection, SubscriptionConfig, SubscriptionState,
-};
+use pillion_cdc::subscription;
+use pillion_cdc::subscription::{Choice, Queue, Redelivery, Selection, SubscriptionConfig, SubscriptionState};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, Command};
-use crate::internal::Subscription;
+use crate::documents::Subscription;
 use crate::memory::Reservation;
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedSubscription};

@@ -3,7 +3,6 @@
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use pillion_cdc::internal::lacks_trace_context;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -68,7 +67,7 @@ pub(super) async fn list(
 /// The advice for the services whose events have no trace context.
 pub(super) fn advice(watched: &Watched) -> Option<TraceAdvice> {
     let connectors = watched.connectors();
-    let untraced = connectors.iter().filter(|connector| lacks_trace_context(&connector.status));
+    let untraced = connectors.iter().filter(|connector| connector.status.lacks_trace_context());
     TraceAdvice::for_connectors(&Vec::from_iter(untraced.map(|connector| connector.name.as_str())))
 }
 

@@ -9,8 +9,8 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use pillion_cdc::internal::subscription::pending_events;
-use pillion_cdc::internal::timers;
+use pillion_cdc::schedule::timers;
+use pillion_cdc::subscription::pending_events;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -60,7 +60,7 @@ pub(super) async fn of_connector(
     Extension(memory): Extension<Reservation>,
     Query(listing): Query<Listing>,
 ) -> Result<Response, ApiError> {
-    let config = connectors::find(&api, &listing.name)?.config;
+    let config = connectors::find(&api, &listing.name)?.handle;
     let mut events = read(&api, timers(&config, listing.key()?, EVENTS_MAX + 1)).await?;
     let denied = api.watched.viewer().denied();
     events.retain(|timer| !denied.hides(timer.topic.as_deref()));

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_cdc::internal::service_start::{self, Verdict};
-use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionState};
-use pillion_cdc::{ConnectorConfig, PostgresUrl};
+use pillion_cdc::service_start::Verdict;
+use pillion_cdc::subscription::{SubscriptionConfig, SubscriptionState};
+use pillion_cdc::{Connector, PostgresUrl, service_start};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Sentence;
@@ -51,13 +51,13 @@ pub struct StartCondition {
 }
 
 enum Subject {
-    Connector { name: String, config: Box<ConnectorConfig> },
+    Connector { name: String, config: Box<Connector> },
     Subscription(Box<SubscriptionConfig>),
 }
 
 impl StartCondition {
     /// Its slot keeps the events, and the tables that it creates exist.
-    pub fn of_connector(name: &str, config: &ConnectorConfig) -> Self {
+    pub fn of_connector(name: &str, config: &Connector) -> Self {
         Self::new(Subject::Connector { name: name.to_owned(), config: Box::new(config.clone()) })
     }
 
@@ -131,10 +131,10 @@ pub(super) fn obstacles(watched: &Watched) -> Vec<(String, Sentence)> {
     obstacles
 }
 
-async fn check_connector(watched: &Watched, name: &str, config: &ConnectorConfig) -> Verdict {
+async fn check_connector(watched: &Watched, name: &str, config: &Connector) -> Verdict {
     // Only a connector that has started knows the address of the process's own broker.
     match watched.connectors().into_iter().find(|connector| connector.name == name) {
-        Some(started) => service_start::check_connector(&started.config, true).await,
+        Some(started) => service_start::check_connector(&started, true).await,
         None => service_start::check_connector(config, false).await,
     }
 }

@@ -20,7 +20,10 @@ fn a_connector_that_does_not_stream_is_named() {
     let watched = Watched::default();
     let config = ConnectorConfig::new("postgresql://shop:hunter2@db/shop".parse().unwrap(), Vec::new());
     let (name, status) = ("orders".to_owned(), Status::default());
-    watched.connector_started(WatchedConnector { name, status, config: Arc::new(config) });
+    watched.connector_started(WatchedConnector {
+        name,
+        handle: Arc::new(pillion_cdc::Connector::with_status(config, status)),
+    });
     let seen = readiness(&watched, None);
     assert_eq!(seen.reasons, [Reason { part: "connector orders".to_owned(), reason: "it is starting".to_owned() }]);
     assert!(readiness(&watched, Some(Part::Broker)).ready);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_broker::internal::DeniedTopics;
+use pillion_broker::DeniedTopics;
 use pillion_client::{
     AclFilter, AclOperation, AclPatternType, AclPermission, AclResourceType, Client, ClientConfig, ClientError,
     ErrorCode, SecurityConfig,
@@ -107,7 +107,7 @@ impl Verifier {
     }
 
     fn credentials_version(&self) -> Option<u64> {
-        pillion_broker::internal::credentials_version(&self.watched.broker()?)
+        self.watched.broker()?.credentials_version()
     }
 
     fn accepted_rights(&self, id: &UserId) -> Option<Rights> {

@@ -1,8 +1,8 @@
 //! The broker's backups.
 
 use super::declared;
+use crate::documents::Backups;
 use crate::exposition::Exposition;
-use crate::internal::Backups;
 
 pub(super) fn write(exposition: &mut Exposition, backups: &Backups) {
     exposition.single(declared::RESTORE_AWAITS_RESUME, u8::from(backups.awaits_resume));

@@ -30,7 +30,8 @@ pub(super) fn write(exposition: &mut Exposition, watched: &Watched, bytes: usize
         return 0;
     }
     let (mut totals, mut listed, mut used) = (Vec::new(), Vec::new(), 0);
-    for WatchedConnector { name, status, .. } in connectors.iter().filter(|one| one.config.capture.is_enabled()) {
+    for WatchedConnector { name, handle } in connectors.iter().filter(|one| one.config.capture.is_enabled()) {
+        let status = &handle.status;
         let mut sums = Totals::default();
         for table in status.tables() {
             sums.tables += 1;

@@ -68,7 +68,7 @@ fn failures(exposition: &mut Exposition, connectors: &[WatchedConnector]) {
         }
     };
     each(declared::CONNECTOR_PAUSED, |status| status.pause().is_some().into());
-    each(declared::CONNECTOR_PRUNE_FAILING, |status| pillion_cdc::internal::prune_error(status).is_some().into());
+    each(declared::CONNECTOR_PRUNE_FAILING, |status| status.prune_error().is_some().into());
     each(declared::CONNECTOR_SUSPENDED, |status| status.suspended_since_ms().is_some().into());
     each(declared::CONNECTOR_FAILURES_TOTAL, Status::failures);
     each(declared::CONNECTOR_UNEXPANDED_PAYLOADS_TOTAL, Status::unexpanded_payloads);

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::response::Response;
-use pillion_broker::BrokerObserver;
-use pillion_broker::internal::{Position, log_ranges, positions};
+use pillion_broker::{BrokerObserver, Position};
 
 use super::{LIMITS, declared, respond};
 use crate::exposition::Exposition;
@@ -72,7 +71,7 @@ fn topics(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Topic> {
     let mut topics = Vec::new();
     broker.visit_topics(&|_| true, 0, &mut |topic| {
         if budget.take(2 * (topic.partitions + 1) * (SERIES_BYTES + topic.name.len())) {
-            topics.push(Topic { partitions: log_ranges(broker, &topic.name), name: topic.name });
+            topics.push(Topic { partitions: broker.log_ranges(&topic.name), name: topic.name });
         }
         ControlFlow::Continue(())
     });
@@ -82,7 +81,7 @@ fn topics(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Topic> {
 fn groups(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Group> {
     let mut groups = Vec::new();
     broker.visit_typed_groups(&|_| true, 0, 0, &mut |group, _, group_type| {
-        let topics = positions(broker, &group.name, LIMITS.topics);
+        let topics = broker.positions(&group.name, LIMITS.topics);
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
         let bytes: usize = topics.iter().map(|(topic, all)| 2 * (all.len() + 1) * (series + topic.len())).sum();

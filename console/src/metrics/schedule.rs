@@ -1,8 +1,8 @@
 //! The connectors' scheduled events.
 
 use super::declared;
+use crate::documents::Schedule;
 use crate::exposition::Exposition;
-use crate::internal::Schedule;
 use crate::schedule::summary;
 use crate::watched::Watched;
 

@@ -1,6 +1,6 @@
 //! The subscriptions. A table that cannot be read has no series, so that it does not look empty.
 
-use pillion_cdc::internal::subscription::{SubscriptionSnapshot, SubscriptionState};
+use pillion_cdc::subscription::{SubscriptionSnapshot, SubscriptionState};
 
 use super::declared;
 use crate::exposition::Exposition;

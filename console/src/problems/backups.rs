@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::problem::age_of;
 use super::{Problem, STALL_TIME, Subject, codes};
-use crate::internal::Backups;
+use crate::documents::Backups;
 
 /// Long enough to inspect a restored directory.
 const HOLD_TIME: Duration = Duration::from_secs(900);

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::{aborted_reads, failed_declarations};
 use pillion_broker::{DiskSnapshot, ReplicaSetStatus, Unready};
 
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -41,8 +40,8 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
         offline_partitions: totals.offline_partition_count,
         damaged_partitions: broker.damaged_logs().unwrap_or(0),
         healed_ranges: broker.healed_ranges().unwrap_or(0),
-        aborted_reads: aborted_reads(&broker, Instant::now()),
-        failed_declarations: failed_declarations(&broker),
+        aborted_reads: broker.aborted_reads(Instant::now()),
+        failed_declarations: broker.failed_declarations(),
         replica_set: broker.replica_set().map(|set| set.status()),
     })
 }

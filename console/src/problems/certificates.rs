@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use pillion_tls::internal::{Expiring, expiring};
+use pillion_tls::{Expiring, expiring};
 
 use super::codes::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRING};
 use super::problem::{Problem, Subject, age};

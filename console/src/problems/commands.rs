@@ -4,7 +4,7 @@
 
 use std::sync::OnceLock;
 
-use pillion_cdc::internal::shell_word;
+use pillion_cdc::shell_word;
 
 /// The commands that read no configuration, or that messages recommend with another one.
 const WITHOUT_FILES: [&str; 9] =

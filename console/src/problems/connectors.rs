@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use pillion_cdc::internal::{
-    Flow, Gap, GapCause, MovedKeys, Obstacle, UnreadableContexts, accepted_gap, flow, keyless_table, moved_keys,
-    prune_error, unknown_converters, unreadable_contexts,
+use pillion_cdc::{
+    Flow, Gap, GapCause, MovedKeys, Obstacle, Snapshot, StaleState, Staleness, State, TableSnapshot,
+    TableSnapshotState, UnreadableContexts,
 };
-use pillion_cdc::{Snapshot, StaleState, Staleness, State, TableSnapshot, TableSnapshotState};
 
 use super::problem::age_of;
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -38,19 +37,20 @@ pub(super) struct Facts {
 }
 
 pub(super) fn check(
-    WatchedConnector { name, status, config }: &WatchedConnector,
+    WatchedConnector { name, handle }: &WatchedConnector,
     watched: &Watched,
     now_ms: i64,
 ) -> Vec<Problem> {
+    let (status, config) = (&handle.status, &handle.config);
     let mut facts = Facts {
         seen: status.snapshot(),
-        flow: flow(status),
+        flow: status.flow(),
         failure: status.pause().map(|pause| pause.reason),
         paused_since_ms: status.suspended_since_ms(),
-        prune_error: prune_error(status),
-        contexts: unreadable_contexts(status),
-        moved_keys: moved_keys(status),
-        gap: accepted_gap(status),
+        prune_error: status.prune_error(),
+        contexts: status.unreadable_contexts(),
+        moved_keys: status.moved_keys(),
+        gap: status.accepted_gap(),
         captures_tables: config.capture.is_enabled(),
     };
     let errors = [
@@ -71,10 +71,10 @@ pub(super) fn check(
     let subject = Subject::named("connector", name);
     let mut problems = problems(&subject, &facts, now_ms);
     if config.adopt_slot || config.slot_start_lsn.is_some() {
-        problems.extend(unknown_converters(config).map(|detail| codes::CONVERTERS_UNKNOWN.of(&subject, detail)));
+        problems.extend(config.unknown_converters().map(|detail| codes::CONVERTERS_UNKNOWN.of(&subject, detail)));
     }
     let no_key = |table| format!("table {table} has no column {}", config.router.event_key);
-    problems.extend(keyless_table(status).map(|table| codes::KEY_MISSING.of(&subject, no_key(table))));
+    problems.extend(status.keyless_table().map(|table| codes::KEY_MISSING.of(&subject, no_key(table))));
     if facts.seen.state == State::Streaming {
         let of_tables = status.tables().filter_map(|table| {
             let stale = table.stale.as_ref().map(|Staleness { state, reason, .. }| (*state, reason.as_str()));

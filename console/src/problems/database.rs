@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use pillion_cdc::internal::backup::{is_copy_of, is_streaming, uses_slot};
-use pillion_cdc::internal::inventory::{Inventory, Slot, Table, inspect, inspect_selected, merged, outbox_of_both};
-use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::backup::{is_copy_of, is_streaming, uses_slot};
+use pillion_cdc::inventory::{Inventory, Slot, Table, inspect, inspect_selected, merged, outbox_of_both};
+use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
 use super::codes::{
@@ -240,9 +240,9 @@ pub(super) async fn check(watched: &Watched) -> Vec<Problem> {
         return Vec::new();
     }
     let (connectors, subscriptions) = (watched.connectors(), watched.subscriptions());
-    let without_backups = connectors.iter().filter(|one| is_streaming(&one.config) && watched.backups().is_none());
+    let without_backups = connectors.iter().filter(|one| is_streaming(one) && watched.backups().is_none());
     let users = DatabaseUsers {
-        connectors: connectors.iter().map(|one| (one.name.as_str(), &*one.config)).collect(),
+        connectors: connectors.iter().map(|one| (one.name.as_str(), &one.config)).collect(),
         subscriptions: subscriptions.iter().map(|one| &*one.config).collect(),
         slots_without_backups: without_backups.map(|one| one.config.slot.as_str()).collect(),
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pillion_cdc::internal::subscription::{EventType, EventTypes, TypeState};
+use pillion_cdc::subscription::{EventType, EventTypes, TypeState};
 
 use super::problem::age;
 use super::subscriptions::WORKER_TIME;

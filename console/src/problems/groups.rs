@@ -5,8 +5,8 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::{Backlog, GroupBacklog, oldest_transactional_id, visit_backlogs};
-use pillion_cdc::internal::subscription::SubscriptionState::{Degraded, Delivering, Standby};
+use pillion_broker::{Backlog, GroupBacklog};
+use pillion_cdc::subscription::SubscriptionState::{Degraded, Delivering, Standby};
 
 use super::problem::age;
 use super::service_groups::Check;
@@ -60,7 +60,7 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
     let (subscriptions, mut problems) = (watched.subscriptions(), Vec::new());
     let mut presence = watched.checks().service_groups.lock();
     let mut services = Check::begin(watched, &mut presence, now);
-    visit_backlogs(&broker, &mut |mut group| {
+    broker.visit_backlogs(&mut |mut group| {
         // A subscription commits without joining its group. In its other states, it reports its own problem.
         if let Some(own) = subscriptions.iter().find(|it| it.config.group() == *group.name) {
             let includes = own.config.topic_filter();
@@ -70,7 +70,7 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
             group.partitions.retain(|it| group.has_members && includes(&it.topic));
         }
         let mut problem =
-            positions.problem(&group, now, |topic, partition| oldest_transactional_id(&broker, topic, partition));
+            positions.problem(&group, now, |topic, partition| broker.oldest_transactional_id(topic, partition));
         if let Some(name) = group.name.strip_prefix(SUBSCRIPTION_PREFIX) {
             problem = problem.map(|problem| of_subscription(problem, name, group.has_members, watched));
         } else if let Some(services) = &mut services {

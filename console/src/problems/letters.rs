@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pillion_cdc::internal::letters::{Count, OpenLetter};
+use pillion_cdc::admin::letters::{Count, OpenLetter};
 
 use super::codes::{DEAD_LETTERS_OPEN, DEAD_LETTERS_UNKNOWN};
 use super::problem::{Problem, Subject, age, time_since};

@@ -1,6 +1,6 @@
 //! The records that the broker has lost. They stay on the list until someone dismisses them.
 
-use pillion_broker::internal::losses::{Loss, LossKind};
+use pillion_broker::losses::{Loss, LossKind};
 
 use super::problem::age_of;
 use super::{Problem, Subject, codes};

@@ -75,7 +75,7 @@ pub fn check(watched: &Watched, now: Instant) -> Vec<Problem> {
     if let Some(set) = watched.replica_set() {
         // Members would otherwise keep each other's problem alive.
         let mut own = problems.iter().filter(|it| it.code != codes::MEMBER_CRITICAL.name);
-        pillion_broker::internal::share_verdict(&set, own.any(|it| it.severity == Severity::Critical));
+        set.share_verdict(own.any(|it| it.severity == Severity::Critical));
     }
     problems
 }
@@ -114,7 +114,7 @@ pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
     // Held throughout, so that an older reading never follows a newer one.
     let mut delays = checks.delays.lock();
     let mut conditions = broker::check(&watched.seen_by(Viewer::Unrestricted));
-    let ledger = watched.broker().map(|broker| pillion_broker::internal::losses::list(&broker));
+    let ledger = watched.broker().map(|broker| broker.losses());
     conditions.extend(ledger.iter().flatten().map(|loss| of_loss(loss, now_ms)));
     for connector in watched.connectors() {
         conditions.extend(connectors::check(&connector, watched, now_ms));

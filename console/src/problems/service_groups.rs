@@ -7,9 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::BrokerObserver;
-use pillion_broker::internal::service_groups::{self, ServiceGroup};
-use pillion_broker::internal::{Backlog, GroupBacklog};
+use pillion_broker::{Backlog, BrokerObserver, GroupBacklog, ServiceGroup};
 
 use super::problem::{age_of, time_since};
 use super::{Problem, Subject, codes};
@@ -56,7 +54,7 @@ impl<'a> Check<'a> {
         if watched.is_follower() {
             return None;
         }
-        let unvisited = service_groups::read(&watched.broker()?)?;
+        let unvisited = watched.broker()?.service_groups()?;
         Some(Self { presence, earlier, stored_count: unvisited.len(), unvisited, changes: Vec::new(), stuck_time, now })
     }
 
@@ -100,9 +98,9 @@ impl<'a> Check<'a> {
 
     /// Stores the changes, and forgets the groups that were deleted. It may block.
     pub(super) fn end(mut self, broker: &BrokerObserver) {
-        let deleted = self.unvisited.into_keys().filter(|name| service_groups::is_deleted(broker, name));
+        let deleted = self.unvisited.into_keys().filter(|name| broker.is_group_deleted(name));
         self.changes.extend(deleted.map(|name| (name, None)));
-        service_groups::store(broker, self.changes);
+        broker.store_service_groups(self.changes);
     }
 }
 

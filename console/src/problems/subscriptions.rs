@@ -2,12 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use pillion_broker::internal::losses::record_expired;
-use pillion_broker::internal::{DeletedTopic, deleted_topics};
-use pillion_cdc::internal::authorship::destinations;
-use pillion_cdc::internal::subscription::{
-    Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState, UndoneEvents,
-};
+use pillion_broker::DeletedTopic;
+use pillion_cdc::subscription::{Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState, UndoneEvents};
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
@@ -83,9 +79,9 @@ pub(super) fn check(
 
 fn published_topics(watched: &Watched) -> Vec<String> {
     let mut topics = Vec::new();
-    for WatchedConnector { config, .. } in watched.connectors() {
+    for WatchedConnector { handle: config, .. } in watched.connectors() {
         let has_events = |topic: &String| *topic != config.dead_letter_topic && !topic.starts_with("__");
-        topics.extend(destinations(&config.status).into_iter().filter(has_events));
+        topics.extend(config.status.destinations().into_iter().filter(has_events));
     }
     topics
 }
@@ -116,10 +112,10 @@ pub(super) fn share_deletions(watched: &Watched) {
         let Some(broker) = watched.broker() else { return };
         for topic in subscription.status.deletions.take_missed() {
             // The loss is logged even if the ledger cannot be written.
-            let _ = record_expired(&broker, &topic, &subscription.config.group());
+            let _ = broker.record_expired(&topic, &subscription.config.group());
         }
         let convert = |DeletedTopic { id, name, ends }| Deletion { id, name, ends };
-        subscription.status.deletions.set_lookup(move || deleted_topics(&broker).into_iter().map(convert).collect());
+        subscription.status.deletions.set_lookup(move || broker.deleted_topics().into_iter().map(convert).collect());
     }
 }
 
@@ -130,7 +126,7 @@ pub(super) fn record_losses(watched: &Watched) {
         let seen = status.snapshot();
         if seen.state == SubscriptionState::Paused && !config.is_implicit {
             // The next check tries again, and the subscription's failure is listed meanwhile.
-            let _ = seen.expired_topics.iter().try_for_each(|topic| record_expired(&broker, topic, &config.group()));
+            let _ = seen.expired_topics.iter().try_for_each(|topic| broker.record_expired(topic, &config.group()));
         }
     }
 }

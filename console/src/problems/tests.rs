@@ -1,12 +1,12 @@
-use pillion_broker::internal::{Backlog, GroupBacklog};
-use pillion_broker::{DiskSnapshot, Unready};
-use pillion_cdc::internal::subscription::{SubscriptionSnapshot, SubscriptionState};
-use pillion_cdc::internal::{Flow, Gap, Obstacle, ScheduleStatus};
-use pillion_cdc::{Snapshot, StaleState, State, TableSnapshot, TableSnapshotState};
+use pillion_broker::{Backlog, DiskSnapshot, GroupBacklog, Unready};
+use pillion_cdc::subscription::{SubscriptionSnapshot, SubscriptionState};
+use pillion_cdc::{
+    Flow, Gap, Obstacle, ScheduleStatus, Snapshot, StaleState, State, TableSnapshot, TableSnapshotState,
+};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::internal::{BackupWal, Backups};
+use crate::documents::{BackupWal, Backups};
 
 /// Applies a rule every five seconds, and returns each change of the list as `second: severity code, …`.
 fn changes(mut rule: impl FnMut(u64) -> Vec<Problem>) -> Vec<String> {

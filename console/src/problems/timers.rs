@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use pillion_cdc::State;
-use pillion_cdc::internal::{ScheduleStatus, schedule_tables};
+use pillion_cdc::{ScheduleStatus, State};
 
 use super::problem::age;
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -25,7 +24,7 @@ pub(super) fn check(connector: &WatchedConnector, watched: &Watched) -> Vec<Prob
             _ => problems(&Subject::named("table", &status.table.to_string()), &status, watched.stuck_time()),
         }
     };
-    schedule_tables(&connector.status).into_iter().enumerate().flat_map(of_table).collect()
+    connector.status.schedule_tables().into_iter().enumerate().flat_map(of_table).collect()
 }
 
 pub(super) fn problems(subject: &Subject, status: &ScheduleStatus, stuck_time: Option<Duration>) -> Vec<Problem> {

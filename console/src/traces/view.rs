@@ -6,7 +6,7 @@ use std::sync::Arc;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as AnyValue;
 use opentelemetry_proto::tonic::common::v1::{AnyValue as Wrapped, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link, SpanKind};
-use pillion_trace_context::internal::{CONNECTOR_ATTRIBUTE, SUBSCRIPTION_ATTRIBUTE};
+use pillion_trace_context::conventions::{CONNECTOR_ATTRIBUTE, SUBSCRIPTION_ATTRIBUTE};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

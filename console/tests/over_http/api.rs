@@ -150,7 +150,7 @@ async fn a_table_connector_shows_no_secrets_and_replays_no_dead_letters() {
         ("column.mask.hash.v2.MD5.with.salt.hunter2", "public.customers.email"),
         ("schema.registry.url", "http://me:hunter2@127.0.0.1:1"),
     ] {
-        Arc::make_mut(&mut tables.config).set(key, value).unwrap();
+        Arc::make_mut(&mut tables.handle).set(key, value).unwrap();
     }
     scene.console.watched().connector_started(tables);
     for path in ["/api/connector?name=shop", "/api/captured-tables?connector=shop", "/api/overview", "/metrics"] {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_broker::{Broker, BrokerConfig, RunningBroker};
-use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
-use pillion_cdc::{ConnectorConfig, Status};
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::subscription::{SubscriptionConfig, SubscriptionStatus};
 use pillion_client::{
     Client, ClientConfig, CommittedOffset, GroupMetadata, Header, NewTopic, ProducerConfig, ProducerRecord,
     SecurityConfig,
 };
-use pillion_console::internal::{Backups, show_backups, subscription_started};
+use pillion_console::documents::Backups;
 use pillion_console::{Cluster, Console, ConsoleConfig, WatchedConnector};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -151,15 +151,15 @@ pub(crate) fn add_subscription(console: &Console) {
     let mut config =
         SubscriptionConfig::new("shop", "postgresql://shop:hidden-secret@127.0.0.1:1/shop".parse().unwrap());
     config.set("topics", "hidden-topic").unwrap();
-    subscription_started(console.watched(), Arc::new(config), SubscriptionStatus::default());
+    console.watched().subscription_started(Arc::new(config), SubscriptionStatus::default());
     let backups = Backups { destination: Some("s3://bucket/shop".to_owned()), ..Backups::default() };
-    show_backups(console.watched(), tokio::sync::watch::channel(backups).1);
+    console.watched().show_backups(tokio::sync::watch::channel(backups).1);
 }
 
 /// A connector that does nothing.
 pub(crate) fn connector(name: &str) -> WatchedConnector {
     let config = ConnectorConfig::new("postgresql://shop:hunter2@127.0.0.1:1/shop".parse().unwrap(), Vec::new());
-    WatchedConnector { name: name.to_owned(), status: Status::default(), config: Arc::new(config) }
+    WatchedConnector { name: name.to_owned(), handle: Arc::new(config.into()) }
 }
 
 pub(crate) async fn get(console: &Console, path: &str) -> Answer {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use pillion_backup::{Heartbeat, History, Store, now_ms};
-use pillion_broker::internal::backup::BackupSource;
+use pillion_broker::backup::BackupSource;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -8,14 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::future::join_all;
 use pillion_backup::Store;
-use pillion_broker::internal::advise_restore;
-use pillion_broker::internal::backup::{BackupSource, Restore, follow_restore};
-use pillion_broker::{Disk, RealDisk, ReplicaSet};
-use pillion_cdc::internal::Backoff;
-use pillion_cdc::internal::backup::{SlotUse, slot_use, uses_slot};
-use pillion_cdc::{ConnectorConfig, Delivery};
+use pillion_broker::backup::{BackupSource, Restore};
+use pillion_broker::{BrokerConfig, Disk, RealDisk, ReplicaSet};
+use pillion_cdc::backup::{SlotUse, slot_use, uses_slot};
+use pillion_cdc::{Backoff, Delivery, Status};
 use pillion_console::Watched;
-use pillion_console::internal::show_empty_directory;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -69,7 +66,7 @@ pub(super) async fn point_to_backups(set: ReplicaSet, store: Store, directory: P
                 set.status().node_id,
                 store.destination()
             );
-            return advise_restore(&set, advice);
+            return set.advise_restore(advice);
         }
         sleep(RETRY_MAX).await;
     }
@@ -105,8 +102,8 @@ pub(crate) async fn until_unlocked(directory: &Path, limit: Duration) -> Result<
 }
 
 /// A connector that creates its slot and then waits for its table streams only for a moment, so its present state is not enough.
-fn has_streamed(config: &ConnectorConfig) -> bool {
-    config.status.snapshot().sessions > 0
+fn has_streamed(status: &Status) -> bool {
+    status.snapshot().sessions > 0
 }
 
 /// The checks of one start.
@@ -162,7 +159,7 @@ impl Guard {
         }
         let is_new = if was_pending { Restore::is_vacant(directory) } else { directory.join(MARK).exists() };
         if was_pending && !is_new {
-            configuration.broker.iter_mut().for_each(follow_restore);
+            configuration.broker.iter_mut().for_each(BrokerConfig::follow_restore);
         }
         if !is_new || guard.connectors.is_empty() || Restored::read(directory)?.is_some() {
             guard.clear();
@@ -189,7 +186,7 @@ impl Guard {
                     self.check(&cluster_id).await;
                     checked = Instant::now();
                 }
-                self.connectors.retain(|it| !has_streamed(&it.config));
+                self.connectors.retain(|it| !has_streamed(&it.status));
             }
             if !awaits_adoption(&self.directory) {
                 self.clear();
@@ -198,7 +195,7 @@ impl Guard {
     }
 
     async fn check(&mut self, cluster_id: &str) {
-        for Connector { config, uses_own_broker, section, .. } in self.connectors.clone() {
+        for Connector { config, status, uses_own_broker, section, .. } in self.connectors.clone() {
             let found = slot_use(&config, SLOT_TIMEOUT).await;
             let needs_adoption = self.is_first_start
                 && config.delivery == Delivery::AtLeastOnce
@@ -210,11 +207,11 @@ impl Guard {
                 Ok(_) => own_broker::cluster_id_of(&config).await.map(|id| id == cluster_id),
             };
             match is_displaced {
-                Some(true) if needs_adoption && !has_streamed(&config) => {
+                Some(true) if needs_adoption && !has_streamed(&status) => {
                     self.connectors.clear();
                     return self.show(UNADOPTED);
                 }
-                Some(true) if !has_streamed(&config) => self.show(DISPLACED),
+                Some(true) if !has_streamed(&status) => self.show(DISPLACED),
                 Some(_) => self.connectors.retain(|it| it.section != section),
                 None => {}
             }
@@ -250,13 +247,13 @@ impl Guard {
         let reason = pillion_trace_context::redact::text(reason);
         let _ = RealDisk.create_private_directory(&self.directory);
         let _ = std::fs::write(self.directory.join(MARK), &reason);
-        show_empty_directory(&self.watched, Some(reason).filter(|text| !text.is_empty()));
+        self.watched.show_empty_directory(Some(reason).filter(|text| !text.is_empty()));
     }
 
     fn clear(&self) {
         // The next start tries again.
         let _ = unmark(&self.directory);
-        show_empty_directory(&self.watched, None);
+        self.watched.show_empty_directory(None);
     }
 }
 

@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use pillion_backup::{Ancestor, now_ms};
-use pillion_broker::internal::backup::BackupSource;
-use pillion_cdc::internal::backup::SlotCopy;
+use pillion_broker::backup::BackupSource;
+use pillion_cdc::backup::SlotCopy;
 use serde::{Deserialize, Serialize};
 
 use super::ownership::Identities;

@@ -3,8 +3,8 @@
 use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use pillion_backup::{Header, History, Store};
-use pillion_cdc::internal::backup::{DatabaseIdentity, Kinship, SlotCopy, list_copies};
-use pillion_cdc::{ConnectorConfig, PostgresUrl, State};
+use pillion_cdc::backup::{DatabaseIdentity, Kinship, SlotCopy, list_copies};
+use pillion_cdc::{Connector, PostgresUrl, State};
 use serde::Deserialize;
 
 use crate::config::Configuration;
@@ -20,7 +20,7 @@ pub(super) struct Databases(Vec<Database>);
 struct Database {
     name: String,
     url: PostgresUrl,
-    connector: Option<ConnectorConfig>,
+    connector: Option<Connector>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Databases {
         let of_connectors = connectors.iter().map(|it| Database {
             name: it.name().to_owned(),
             url: it.config.postgres.clone(),
-            connector: Some(it.config.clone()),
+            connector: Some(it.handle()),
         });
         let of_subscriptions = subscriptions.iter().map(|it| Database {
             name: it.config.name.clone(),
@@ -116,14 +116,14 @@ impl Database {
     async fn identify_accepted(&self, previous: Option<&serde_json::Value>) -> Option<serde_json::Value> {
         let is_streaming = || self.connector.as_ref().is_none_or(|it| it.status.snapshot().state == State::Streaming);
         let was_streaming = is_streaming();
-        let now = DatabaseIdentity::read(&self.url, self.connector.as_ref()).await.ok()?;
+        let now = DatabaseIdentity::read(&self.url, self.connector.as_deref()).await.ok()?;
         let is_same = parse(previous).is_none_or(|previous| now.kinship(&previous) == Kinship::Same);
         if is_same || was_streaming && is_streaming() { serde_json::to_value(now).ok() } else { None }
     }
 
     /// `None` if the backup knows nothing of this database.
     async fn kinship(&self, recorded: &Identities, copies: &[SlotCopy]) -> Result<Option<Kinship>> {
-        let now = DatabaseIdentity::read(&self.url, self.connector.as_ref()).await?;
+        let now = DatabaseIdentity::read(&self.url, self.connector.as_deref()).await?;
         // A section may have been renamed.
         if recorded.values().filter_map(|it| parse(Some(it))).any(|it| now.kinship(&it) == Kinship::Same) {
             return Ok(Some(Kinship::Same));

@@ -8,9 +8,9 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail};
 use pillion_backup::{Ancestor, BackupError, Entry, History, Manifest, Progress, Store};
 use pillion_broker::RunningBroker;
-use pillion_broker::internal::backup::{Restore, source};
-use pillion_cdc::internal::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
-use pillion_cdc::internal::record_restore;
+use pillion_broker::backup::Restore;
+use pillion_cdc::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
+use pillion_cdc::undone::record_restore;
 use serde::{Deserialize, Serialize};
 
 use super::note::Note;
@@ -144,7 +144,7 @@ impl Restored {
 
     /// Rewinds the connectors' slots, begins a new history and removes the mark. It can be repeated after a crash.
     pub(super) async fn resume(self, broker: &RunningBroker, directory: &Path, all: &[Connector]) -> Result<()> {
-        let (cluster_id, mut connectors) = (source(broker).preview().await?.cluster_id, Vec::new());
+        let (cluster_id, mut connectors) = (broker.backup_source().preview().await?.cluster_id, Vec::new());
         for mut connector in all.iter().cloned() {
             // This broker's public address may lead nowhere until it is ready.
             let was_own = self.connectors.iter().any(|name| name == connector.name());
@@ -165,10 +165,13 @@ impl Restored {
                 directory.join(FILE).display()
             );
         }
-        for (name, config) in connectors.iter().map(|it| (it.name(), &it.config)) {
-            match rewind_slot(config, &self.slots).await.with_context(|| format!("cannot resume connector {name}"))? {
+        for (name, connector) in connectors.iter().map(|it| (it.name(), it.handle())) {
+            match rewind_slot(&connector, &self.slots)
+                .await
+                .with_context(|| format!("cannot resume connector {name}"))?
+            {
                 Rewind::Complete => tracing::info!(connector = name, "the connector continues from the backup"),
-                Rewind::Gap(gap) if config.adopt_slot || !uses_slot(config) => {
+                Rewind::Gap(gap) if connector.adopt_slot || !uses_slot(&connector) => {
                     tracing::warn!(connector = name, "{gap}")
                 }
                 Rewind::Gap(gap) => bail!("cannot resume connector {name}: {gap}"),
@@ -184,7 +187,7 @@ impl Restored {
             inherited_databases: self.databases,
             ..Note::with_new_history(self.slots)
         };
-        note.save(&source(broker)).await?;
+        note.save(&broker.backup_source()).await?;
         std::fs::remove_file(directory.join(FILE))?;
         File::open(directory)?.sync_all()?;
         let advice = if self.is_automatic { "" } else { "; remove --resume-after-restore" };

@@ -9,9 +9,9 @@ use pillion_backup::{
     BackupConfig, Entry, FORMAT_VERSION, Header, HeartbeatWriter, History, Pacing, Progress, Reservation, Store,
     Uploader, expire_ancestors, fork, histories, now_ms,
 };
-use pillion_broker::internal::backup::BackupSource;
-use pillion_cdc::internal::backup::SlotCopy;
-use pillion_cdc::internal::{Backoff, Terms};
+use pillion_broker::backup::BackupSource;
+use pillion_cdc::backup::SlotCopy;
+use pillion_cdc::{Backoff, Terms};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 

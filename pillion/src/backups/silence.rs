@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pillion_backup::{Entry, Heartbeat};
-use pillion_console::internal::problems::is_backup_overdue;
+use pillion_console::problems::is_backup_overdue;
 
 /// Everything that a running broker changes at the destination.
 #[derive(Clone, PartialEq)]

@@ -12,13 +12,12 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use pillion_backup::{BackupConfig, now_ms};
-use pillion_broker::internal::backup::{BackupSource, Cut, PendingCut};
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::backup::{
+use pillion_broker::backup::{BackupSource, Cut, PendingCut};
+use pillion_cdc::backup::{
     RestoreSource, SlotCopy, SlotCopyError, copy_slot, drop_copy, has_anchor, is_streaming, list_copies, pause,
     prefer_table, published_until_ms, recovers, restore_source, slot_of_progress_topic, uses_slot,
 };
-use pillion_console::internal::BackupWal;
+use pillion_console::documents::BackupWal;
 use tokio::sync::watch;
 
 use super::BackupState;
@@ -43,7 +42,7 @@ pub(crate) struct Slots {
 
 struct Connector {
     name: String,
-    config: ConnectorConfig,
+    handle: pillion_cdc::Connector,
     /// Whether it publishes to this process's broker. With `bootstrap.servers`, only the cluster id shows that.
     is_own: OnceLock<bool>,
     /// Whether the last attempt copied its slot, so that another is likely to.
@@ -70,11 +69,11 @@ impl Slots {
         state: watch::Sender<BackupState>,
     ) -> Self {
         if backups.destination.is_some() {
-            connectors.iter().for_each(|connector| prefer_table(&connector.config));
+            connectors.iter().for_each(|connector| prefer_table(&connector.handle()));
         }
         let connector = |it: &config::Connector| Connector {
             name: it.name().to_owned(),
-            config: it.config.clone(),
+            handle: it.handle(),
             is_own: if it.uses_own_broker { source.is_some().into() } else { OnceLock::new() },
             was_copied: false.into(),
             current: Mutex::default(),
@@ -92,29 +91,29 @@ impl Slots {
     }
 
     pub(super) fn are_streaming(&self) -> bool {
-        self.connectors.iter().all(|it| !uses_slot(&it.config) || is_streaming(&it.config))
+        self.connectors.iter().all(|it| !uses_slot(&it.handle) || is_streaming(&it.handle))
     }
 
     /// Whether a backup now could be restored without a person.
     pub(super) fn are_ready(&self) -> bool {
-        self.are_streaming() && self.connectors.iter().all(|it| restore_source(&it.config) != RestoreSource::Undecided)
+        self.are_streaming() && self.connectors.iter().all(|it| restore_source(&it.handle) != RestoreSource::Undecided)
     }
 
     /// Whether a connector has begun or ceased to need a copy since the last attempt.
     pub(super) fn have_new_source(&self) -> bool {
-        self.streaming().any(|it| restore_source(&it.config) != *it.backed_up_source.lock())
+        self.streaming().any(|it| restore_source(&it.handle) != *it.backed_up_source.lock())
     }
 
     /// The slots whose connectors fill a gap by themselves.
     pub(super) fn recovering(&self) -> Vec<String> {
-        self.connectors.iter().filter(|it| recovers(&it.config)).map(|it| it.config.slot.clone()).collect()
+        self.connectors.iter().filter(|it| recovers(&it.handle)).map(|it| it.handle.slot.clone()).collect()
     }
 
     /// By slot, a time after which no published event was committed. A connector that has not read its progress yet is still
     /// where it was at the newest backup.
     pub(super) fn published_ms(&self) -> BTreeMap<String, i64> {
         let mut times = BTreeMap::<String, i64>::new();
-        for Connector { config, .. } in self.connectors.iter().filter(|it| has_anchor(&it.config)) {
+        for Connector { handle: config, .. } in self.connectors.iter().filter(|it| has_anchor(&it.handle)) {
             let former_ms = self.state.borrow().published_ms.get(&config.slot).copied();
             if let Some(time_ms) = published_until_ms(config).or(former_ms) {
                 // Slots on different servers may have the same name.
@@ -134,7 +133,7 @@ impl Slots {
     /// A notice for each connector whose later events a restore would not find in the WAL.
     pub(super) fn uncovered(&self, cut: &Cut) -> Vec<String> {
         let mut notices = Vec::new();
-        for Connector { name, config, is_own, .. } in &self.connectors {
+        for Connector { name, handle: config, is_own, .. } in &self.connectors {
             let reason = match is_own.get() {
                 Some(false) => "it publishes to another cluster",
                 _ if !uses_slot(config) => "it polls, so its rows must stay in the outbox",
@@ -145,7 +144,7 @@ impl Slots {
             notices.push(format!("the backup does not cover the later events of connector {name}: {reason}"));
         }
         let slots = cut.logs.iter().filter_map(|log| slot_of_progress_topic(log.directory.strip_suffix("-0")?));
-        for slot in slots.filter(|slot| self.connectors.iter().all(|it| it.config.slot != *slot)) {
+        for slot in slots.filter(|slot| self.connectors.iter().all(|it| it.handle.slot != *slot)) {
             notices.push(format!(
                 "the backup does not cover the later events of slot {slot}: its connector is not in this process"
             ));
@@ -160,13 +159,14 @@ impl Slots {
 
     /// Only the process that streams from a slot may change its copies.
     fn streaming(&self) -> impl Iterator<Item = &Connector> {
-        self.connectors.iter().filter(|it| uses_slot(&it.config) && is_streaming(&it.config))
+        self.connectors.iter().filter(|it| uses_slot(&it.handle) && is_streaming(&it.handle))
     }
 
     /// Copies each slot. Where that fails or the connectors have stopped, the newest backup's copy also serves the next one.
     pub(super) async fn copy(&self, note: &Note, cluster_id: &str, have_stopped: bool) -> Copies {
         let mut made = Copies { copies: Vec::new(), warnings: Vec::new() };
-        for Connector { name, config, is_own, was_copied, current, needs_backup, backed_up_source } in &self.connectors
+        for Connector { name, handle: config, is_own, was_copied, current, needs_backup, backed_up_source } in
+            &self.connectors
         {
             if !have_stopped
                 && is_own.get().is_none()
@@ -204,7 +204,7 @@ impl Slots {
     pub(super) async fn begin_cut(&self, source: &BackupSource, made: &Copies) -> Result<(PendingCut, Vec<SlotCopy>)> {
         let mut all = made.copies.clone();
         let copied = Vec::from_iter(self.connectors.iter().zip(&mut all).filter(|(_, copies)| copies.len() == 1));
-        let pauses = join_all(copied.iter().map(|(it, _)| pause(&it.config))).await;
+        let pauses = join_all(copied.iter().map(|(it, _)| pause(&it.handle))).await;
         let cut = source.begin_cut().await?;
         for (pause, (_, copies)) in pauses.into_iter().zip(copied) {
             pause.finish(&mut copies[0]);
@@ -221,7 +221,7 @@ impl Slots {
     /// Records the newest backup's copies, and drops the others. `None` means that the history has no backup yet.
     pub(super) async fn keep_only(&self, note: &Note, newest: Option<&[SlotCopy]>) {
         for connector in &self.connectors {
-            let own = newest.unwrap_or(&note.inherited).iter().filter(|copy| copy.slot == connector.config.slot);
+            let own = newest.unwrap_or(&note.inherited).iter().filter(|copy| copy.slot == connector.handle.slot);
             *connector.current.lock() = own.cloned().collect();
         }
         for connector in self.streaming() {
@@ -240,9 +240,9 @@ impl Slots {
         loop {
             tokio::time::sleep(self.check_interval).await;
             for (connector, may_have_copies) in self.connectors.iter().zip(&mut may_have_copies) {
-                if !uses_slot(&connector.config) || !is_streaming(&connector.config) {
+                if !uses_slot(&connector.handle) || !is_streaming(&connector.handle) {
                     *may_have_copies = true;
-                } else if *may_have_copies || self.takes_backups && needs_copy(&connector.config) {
+                } else if *may_have_copies || self.takes_backups && needs_copy(&connector.handle) {
                     match self.check(connector).await {
                         Ok(has_copies) => *may_have_copies = has_copies,
                         Err(error) => {
@@ -258,7 +258,7 @@ impl Slots {
     async fn check(&self, connector: &Connector) -> Result<bool, SlotCopyError> {
         let were_turned_off = !self.takes_backups && self.source.as_ref().is_some_and(|it| it.note().is_some());
         let mut wal = BackupWal { bytes: 0, covers_newest: false };
-        let copies = list_copies(&connector.config).await?;
+        let copies = list_copies(&connector.handle).await?;
         for copy in &copies {
             let is_current = connector.is_current(&copy.name);
             if is_current && (copy.is_lost || copy.retained_bytes > self.bytes_max / 2) {
@@ -274,7 +274,7 @@ impl Slots {
                     continue;
                 }
             };
-            drop_copy(&connector.config, &copy.name).await?;
+            drop_copy(&connector.handle, &copy.name).await?;
             tracing::warn!(
                 connector = connector.name,
                 "dropped slot {} because {reason}; a restore of its backup would lack the later events",
@@ -284,7 +284,7 @@ impl Slots {
         if !wal.covers_newest && connector.was_copied.load(Ordering::Relaxed) {
             connector.needs_backup.store(true, Ordering::Relaxed);
         }
-        if !needs_copy(&connector.config) {
+        if !needs_copy(&connector.handle) {
             self.state.send_if_modified(|status| status.wal.remove(&connector.name).is_some());
         } else if self.takes_backups && self.bytes_max > 0 && connector.is_own.get() == Some(&true) {
             self.state.send_modify(|status| status.wal.extend([(connector.name.clone(), wal)]));
@@ -293,7 +293,7 @@ impl Slots {
     }
 }
 
-fn needs_copy(config: &ConnectorConfig) -> bool {
+fn needs_copy(config: &pillion_cdc::Connector) -> bool {
     restore_source(config) == RestoreSource::SlotCopy
 }
 
@@ -303,7 +303,7 @@ impl Connector {
     }
 
     async fn drop_unused(&self, note: &Note, has_backup: bool) -> Result<(), SlotCopyError> {
-        let mut copies = list_copies(&self.config).await?;
+        let mut copies = list_copies(&self.handle).await?;
         copies.sort_by_key(|copy| Reverse((copy.retained_bytes, copy.number)));
         // A history also looks empty while its volume is not mounted.
         let own = copies.iter().filter(|copy| copy.history == note.history && !has_backup);
@@ -321,7 +321,7 @@ impl Connector {
             let is_last = copy.history == note.history && note.stored.as_ref().is_some_and(|it| it.1 == copy.number);
             let is_kept = is_last || is_foreign && kept.contains(&&copy.history);
             if !is_kept && Some(&copy.name) != first && !self.is_current(&copy.name) {
-                drop_copy(&self.config, &copy.name).await?;
+                drop_copy(&self.handle, &copy.name).await?;
             }
         }
         Ok(())

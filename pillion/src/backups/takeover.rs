@@ -8,9 +8,9 @@ use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
     BackupError, Destination, Entry, Heartbeat, HeartbeatWriter, History, Selection, Store, histories, now_ms,
 };
-use pillion_broker::internal::backup::{BackupSource, Restore, delete_nothing};
+use pillion_broker::backup::{BackupSource, Restore};
 use pillion_broker::{Broker, BrokerConfig};
-use pillion_cdc::internal::backup::SlotUse;
+use pillion_cdc::backup::SlotUse;
 use tokio::time::{sleep, timeout};
 
 use super::admission::ForeignBackups;
@@ -192,7 +192,7 @@ impl<'a> Takeover<'a> {
     async fn resume(&self) -> Result<()> {
         let (directory, mut config) = (&self.broker.data_directory, own_broker::private(self.broker));
         let Some(restored) = Restored::read(directory)?.filter(|it| it.is_automatic) else { return Ok(()) };
-        delete_nothing(&mut config);
+        config.delete_nothing();
         let broker = Broker::start(config).await?;
         let resumed = restored.resume(&broker, directory, &self.configuration.connectors).await;
         broker.shutdown().await?;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_service_schema, service_schema};
 use toml::{Table, Value};
 
 use super::project::{Candidate, FILE, subfolder_advice};
@@ -139,7 +139,7 @@ impl AddService {
 
     fn next_steps(&self, Service { name, schema, .. }: &Service) -> String {
         let path = self.file.display().to_string();
-        let file = pillion_cdc::internal::shell_word(&path).unwrap_or_else(|| "FILE".to_owned());
+        let file = pillion_cdc::shell_word(&path).unwrap_or_else(|| "FILE".to_owned());
         let flag = if file == FILE { String::new() } else { format!(" --config {file}") };
         let steps = if schema == MANAGED_SCHEMA {
             let variable = own_variable(name);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
-use pillion_cdc::outbox::AuditStage;
+use pillion_cdc::admin::audit::AuditStage;
 
 /// Dropping it clears the line.
 pub(super) struct AuditProgress {

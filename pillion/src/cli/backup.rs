@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use pillion_backup::{Entry, Selection, Store, Verifier, fork, histories, now_ms};
-use pillion_broker::internal::backup::Restore;
-use pillion_cdc::checks::Verdict;
+use pillion_broker::backup::Restore;
+use pillion_cdc::admin::doctor::Verdict;
 use serde_json::{Value, json};
 
 use super::flags::ConfigurationFlags;
@@ -276,7 +276,7 @@ pub(super) async fn check(layers: Layers) -> Option<(Verdict, String)> {
             Some(entry @ Entry { time_ms, .. }) => {
                 let newest = format!("the newest backup at {url} is from {}", instant(*time_ms));
                 let passed = [vec![newest.clone()], uncovered(&store, entry).await].concat().join("; ");
-                match pillion_console::internal::problems::is_backup_overdue(*time_ms, config.interval, now_ms()) {
+                match pillion_console::problems::is_backup_overdue(*time_ms, config.interval, now_ms()) {
                     true => (Verdict::Warning, format!("{newest}, and the next is overdue; see the broker's log")),
                     false => fork(&all).map_or((Verdict::Passed, passed), |fork| (Verdict::Warning, fork)),
                 }

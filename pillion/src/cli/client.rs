@@ -49,7 +49,7 @@ impl ClientFlags {
     pub(super) fn resolve(&self) -> Result<Cluster> {
         match self.file.read()? {
             Some((configuration, process)) => {
-                find_cluster(&self.cluster, &configuration, &process, Some(pillion_cdc::internal::DEFAULT_BOOTSTRAP))
+                find_cluster(&self.cluster, &configuration, &process, Some(pillion_cdc::DEFAULT_BOOTSTRAP))
             }
             None => self.cluster.resolve(),
         }

@@ -48,7 +48,7 @@ pub(super) struct Cluster {
 
 /// Notes on standard error that a listing of `what` may be incomplete, if ACLs restrict the user.
 pub(super) async fn note_restriction(client: &Client, what: &str) {
-    if pillion_client::internal::is_restricted(&client.admin()).await {
+    if client.admin().is_restricted().await {
         let _ = writeln!(std::io::stderr(), "note: only the {what} that the ACLs let you describe are listed");
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Once;
 
 use anyhow::Result;
 use clap::{Args, FromArgMatches};
-use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_client::SecurityConfig;
 
 use super::cluster::{BOOTSTRAP_ALIASES, ClusterFlags};

@@ -9,7 +9,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use pillion_cdc::internal::subscription::subscription_settings;
+use pillion_cdc::subscription::subscription_settings;
 use pillion_settings::Change;
 use serde_json::{Value, json};
 

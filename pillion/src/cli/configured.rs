@@ -1,7 +1,7 @@
 //! The cluster, connectors and subscriptions that a configuration describes, for commands that need no database.
 
 use anyhow::Result;
-use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::SecurityConfig;
 
@@ -57,7 +57,7 @@ impl Configured {
             read => read?,
         };
         // The current profile must not take the place of the file's own broker.
-        let default = flags.has_own_file().then_some(pillion_cdc::internal::DEFAULT_BOOTSTRAP);
+        let default = flags.has_own_file().then_some(pillion_cdc::DEFAULT_BOOTSTRAP);
         let cluster = find_cluster(cluster, &configuration, &configured.process, default)?;
         configuration.direct_connectors(|servers, _| servers.clone_from(&cluster.config.bootstrap_servers));
         configured.subscriptions = configuration.subscriptions.drain(..).map(|it| it.config).collect();

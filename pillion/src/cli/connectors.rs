@@ -5,7 +5,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
 use super::cluster_access::{AccessFlags, with_access};

@@ -11,10 +11,10 @@ use std::io::{BufWriter, Write};
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, States, count};
-use pillion_cdc::outbox::{DeadLetter, Health};
+use pillion_cdc::admin::dead_letter::DeadLetter;
+use pillion_cdc::admin::health::Health;
+use pillion_cdc::admin::letters::{Letter, LetterError, LetterId, States, count};
 use pillion_client::Client;
-use pillion_client::internal::topic_operations;
 use serde_json::{Value, json};
 
 use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
@@ -121,7 +121,7 @@ impl List {
         let topics = client.admin().list_topics().await?;
         let mut foreign = 0_u64;
         // Unlike the listing, this fails for a topic that the ACLs hide.
-        let described = topic_operations(&client.admin(), &topic).await;
+        let described = client.admin().topic_operations(&topic).await;
         if described.with_context(|| format!("the dead letters in {topic} cannot be listed"))?.is_some() {
             scan(&client, &topic, &[], async |one| {
                 if owner.as_ref().is_some_and(|owner| !owner.owns(Letter(&one.record).source())) {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_broker::internal::losses;
-use pillion_console::internal::problems::Problem;
+use pillion_broker::losses;
+use pillion_console::problems::Problem;
 use serde_json::{Value, json};
 
 use super::cluster::{ClusterFlags, console_address};

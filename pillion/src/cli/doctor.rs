@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_cdc::checks::{self, Finding, Verdict};
-use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_cdc::internal::{inspect_schedule, letters, missing_sending_functions};
-use pillion_cdc::{ConnectorConfig, ReplicaSetTable};
-use pillion_console::internal::TraceAdvice;
-use pillion_console::internal::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
+use pillion_cdc::admin::doctor::{Finding, Verdict};
+use pillion_cdc::admin::{doctor, letters};
+use pillion_cdc::schedule::inspect_schedule;
+use pillion_cdc::setup::sending::missing_sending_functions;
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, ReplicaSetTable, preflight};
+use pillion_console::TraceAdvice;
+use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
 use serde_json::{Value, json};
 
 use super::connectors::{Chosen, ConnectorsFlags};
@@ -155,12 +157,12 @@ async fn of_connector(
     };
     let line =
         |found: &Finding| Line::new(found.check.name(), found.verdict, commands::for_connector(&found.message, name));
-    let findings = checks::examine_with(config, &|found| show(&line(found))).await;
+    let findings = doctor::examine_with(config, &|found| show(&line(found))).await;
     let failed = Vec::from_iter(findings.iter().filter(|it| it.verdict == Verdict::Failed).map(|it| it.check));
     let (state, problems) = report.connector(config).unzip();
     let mut lines = Vec::from_iter(problems.into_iter().flatten().map(Line::of));
     let condition = match state {
-        _ if failed.contains(&checks::Check::Connection) => None,
+        _ if failed.contains(&preflight::Check::Connection) => None,
         None | Some("standby") => {
             condition::without_console(name, config, process, true).await.map(|found| match found {
                 Ok(()) => Line::new(
@@ -176,9 +178,9 @@ async fn of_connector(
         Some(state) => lines.is_empty().then(|| Line::new("connector", Verdict::Warning, state.replace('_', " "))),
     };
     // A failed check of the database already says why it does not run.
-    let is_explained = failed.iter().any(|check| *check != checks::Check::Broker);
+    let is_explained = failed.iter().any(|check| *check != preflight::Check::Broker);
     lines.splice(..0, condition.filter(|line| !is_explained || line.verdict == Verdict::Failed));
-    if !failed.contains(&checks::Check::Connection) {
+    if !failed.contains(&preflight::Check::Connection) {
         let mut found = DatabaseUsers { connectors: vec![(name, config)], ..DatabaseUsers::default() }.hazards().await;
         found.retain(|it| {
             it.subject == Subject::named("connector", name) && !lines.iter().any(|line| line.has_code_of(it))

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use pillion_console::internal::problems::DatabaseUsers;
+use pillion_console::problems::DatabaseUsers;
 
 use super::text::escaped;
 

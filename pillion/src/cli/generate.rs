@@ -9,8 +9,7 @@ use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Subcommand};
 use clap_complete::Shell;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_managed_schema};
-use pillion_cdc::internal::sending_statements;
+use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_managed_schema, sending_statements};
 
 use super::CommandLine;
 use crate::config;

@@ -67,7 +67,7 @@ impl Arguments {
             }
             written => written.with_context(|| format!("cannot write {path}"))?,
         }
-        let name = pillion_cdc::internal::shell_word(&path.to_string()).unwrap_or_else(|| "FILE".to_owned());
+        let name = pillion_cdc::shell_word(&path.to_string()).unwrap_or_else(|| "FILE".to_owned());
         let flag = if name == FILE { String::new() } else { format!(" --config {name}") };
         let mut stdout = std::io::stdout();
         writeln!(stdout, "Wrote {path}. Start it with: pillion dev{flag}")?;

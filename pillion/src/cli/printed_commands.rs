@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::error::ErrorKind;
-use pillion_console::internal::problems::{Subject, codes};
+use pillion_console::problems::{Subject, codes};
 
 use super::CommandLine;
 use super::project::{self, Candidate};

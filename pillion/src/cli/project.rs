@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use pillion_console::internal::problems::commands;
+use pillion_console::problems::commands;
 
 use super::text::escaped;
 use crate::config;

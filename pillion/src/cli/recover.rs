@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use pillion_broker::internal::backup::Restore;
+use pillion_broker::backup::Restore;
 use pillion_broker::{Broker, RunningBroker};
-use pillion_cdc::internal::recovery::{self, Doubt, Plan};
-use pillion_cdc::internal::{Activity, activity};
-use pillion_cdc::{ConnectorConfig, Delivery};
+use pillion_cdc::admin::doctor::activity::{Activity, activity};
+use pillion_cdc::recovery::{Doubt, Plan};
+use pillion_cdc::{Connector, ConnectorConfig, Delivery, recovery};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -66,7 +66,7 @@ impl Arguments {
             chosen.retain(|one| one.config.delivery == Delivery::ExactlyOnce);
         }
         if self.keep_undone {
-            chosen.iter_mut().for_each(|one| recovery::keep_undone(&mut one.config));
+            chosen.iter_mut().for_each(|one| one.config.recovery.skips_undone = false);
         }
         if let Some(time_ms) = self.undone_since {
             let [one] = &mut chosen[..] else {
@@ -74,7 +74,7 @@ impl Arguments {
             };
             ensure!(!one.config.capture.is_enabled(), "--undone-since needs a connector that reads an outbox");
             ensure!(time_ms <= ago(Duration::ZERO), "the time of --undone-since is in the future");
-            recovery::undo_since(&mut one.config, time_ms);
+            one.config.recovery.undone_since_ms = Some(time_ms);
         }
         process::run(Kind::Tool, async {
             // An empty directory stays empty until a plan is accepted, so that it can still be restored.
@@ -128,7 +128,7 @@ impl Arguments {
 
     fn uses_own_broker(&self, connector: &ConnectorConfig) -> bool {
         let process = self.connectors.process();
-        connector.bootstrap_servers == [process.first_address().unwrap_or(pillion_cdc::internal::DEFAULT_BOOTSTRAP)]
+        connector.bootstrap_servers == [process.first_address().unwrap_or(pillion_cdc::DEFAULT_BOOTSTRAP)]
     }
 
     /// Opens the data directory if the connector's own single broker is down.
@@ -182,7 +182,8 @@ impl Arguments {
         stand_in: Option<&mut RunningBroker>,
     ) -> Result<Value> {
         let mut out: Box<dyn Write> = if self.json { Box::new(io::stderr()) } else { Box::new(io::stdout()) };
-        let mut plan = recovery::plan(config).await?;
+        let connector = Connector::new(config.clone());
+        let mut plan = recovery::plan(&connector).await?;
         ensure!(
             self.undone_since.is_none() || plan.as_ref().is_some_and(|plan| plan.undone_events > 0),
             "{}",
@@ -197,7 +198,8 @@ impl Arguments {
                 if let Some(broker) = stand_in {
                     std::mem::replace(broker, self.open(config, None).await?).shutdown().await?;
                 }
-                plan = recovery::recover(config, doubts).await?;
+                // The reopened broker has another address.
+                plan = recovery::recover(&Connector::with_status(config.clone(), connector.status), doubts).await?;
                 for risk in plan.iter().flat_map(Plan::cautions).filter(|risk| !shown.contains(risk)) {
                     writeln!(out, "Caution: {}.", escaped(&risk))?;
                 }

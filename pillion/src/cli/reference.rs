@@ -2,8 +2,8 @@
 
 mod flags;
 
-use pillion_console::internal::METRIC_SECTIONS;
-use pillion_console::internal::problems::codes;
+use pillion_console::METRIC_SECTIONS;
+use pillion_console::problems::codes;
 
 use super::CommandLine;
 

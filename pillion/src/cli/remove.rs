@@ -9,7 +9,7 @@ use std::io::{self, Write};
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use pillion_cdc::internal::removal::{Object, Plan, Removal};
+use pillion_cdc::removal::{Object, Plan, Removal};
 use pillion_cdc::{SourceName, TableName};
 use serde_json::json;
 

@@ -1,6 +1,6 @@
 //! The sections that `pillion init` and `pillion add service` write into a project's file.
 
-use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_service_schema, service_schema};
 
 /// The variable of a project's only database.
 pub(super) const SHARED_VARIABLE: &str = "DATABASE_URL";

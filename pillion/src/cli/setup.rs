@@ -8,8 +8,8 @@ use std::io::{IsTerminal, Write};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use pillion_cdc::PostgresUrl;
-use pillion_cdc::internal::backup::uses_slot;
-use pillion_console::internal::problems::DatabaseUsers;
+use pillion_cdc::backup::uses_slot;
+use pillion_console::problems::DatabaseUsers;
 use serde_json::{Value, json};
 
 use self::database::{Database, OWNER_ROLE, Roles, UNSET_HOST};

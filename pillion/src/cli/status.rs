@@ -23,7 +23,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use pillion_client::Client;
-use pillion_console::internal::problems::codes;
+use pillion_console::problems::codes;
 use tokio_util::sync::CancellationToken;
 
 use self::console::ConsoleAccess;

@@ -9,7 +9,7 @@ mod status;
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_cdc::subscription::SubscriptionConfig;
 
 use super::flags::ConfigurationFlags;
 use super::process::{self, Kind};

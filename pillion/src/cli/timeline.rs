@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_console::internal::{Event, Lookup, Timeline};
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_console::timeline::{Event, Lookup, Timeline};
 
 use super::cluster::ClusterFlags;
 use super::configured::Configured;
@@ -70,7 +70,7 @@ impl Arguments {
                 topics: self.topics,
                 search_time: self.search_time,
                 limit: self.limit.into(),
-                connectors: connectors.into_iter().map(|(name, config)| (name, Arc::new(config))).collect(),
+                connectors: connectors.into_iter().map(|(name, config)| (name, Arc::new(config.into()))).collect(),
                 names_senders: true,
                 subscriptions: subscriptions.into_iter().map(Arc::new).collect(),
                 denied: Arc::default(),

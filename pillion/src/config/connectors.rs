@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pillion_cdc::{ConfigError, ConnectorConfig, PostgresUrl, SnapshotMode};
+use pillion_cdc::{ConfigError, ConnectorConfig, PostgresUrl, SnapshotMode, Status};
 
 use super::keys::{self, Part};
 use super::layers::{Origin, Settings, variables};
@@ -19,6 +19,8 @@ pub(crate) struct Connector {
     /// The name of its section, 1 to 40 of `a-z 0-9 _`; `None` for the connector of the top-level keys.
     pub(crate) section: Option<String>,
     pub(crate) config: ConnectorConfig,
+    /// The status that it reports to once it runs. Clones of this record share it.
+    pub(crate) status: Status,
     /// Without `bootstrap.servers`, it publishes to the process's own broker.
     pub(crate) uses_own_broker: bool,
     pub(crate) has_debezium_file: bool,
@@ -31,6 +33,11 @@ impl Connector {
         self.section.as_deref().unwrap_or("default")
     }
 
+    /// The connector with its current settings, to run or to observe.
+    pub(crate) fn handle(&self) -> pillion_cdc::Connector {
+        pillion_cdc::Connector::with_status(self.config.clone(), self.status.clone())
+    }
+
     fn new(section: Option<String>, mut config: ConnectorConfig, settings: &Settings, has_broker: bool) -> Self {
         let uses_own_broker = !settings.contains_key(keys::BOOTSTRAP_SERVERS);
         // Commits to the process's own broker are cheap, so they are spaced only on request.
@@ -38,17 +45,17 @@ impl Connector {
             config.commit_interval = std::time::Duration::ZERO;
         }
         if is_given(settings, keys::SLOT_NAME) {
-            pillion_cdc::internal::mark_slot_as_named(&mut config);
+            config.deployment.has_named_slot = true;
         }
         if let Some(name) = &section {
-            pillion_cdc::internal::set_connector_name(&mut config, name);
+            config.deployment.connector_name = Some(name.to_owned());
         }
         let has_debezium_file = super::debezium::outbox::has_file(settings);
         if has_debezium_file || uses_own_broker {
-            pillion_cdc::internal::allow_fewer_replicas(&mut config.topic_creation);
+            config.topic_creation.allow_fewer_replicas();
         }
         let has_named_publication = is_given(settings, keys::PUBLICATION_NAME);
-        Self { section, config, uses_own_broker, has_debezium_file, has_named_publication }
+        Self { section, config, status: Status::default(), uses_own_broker, has_debezium_file, has_named_publication }
     }
 }
 
@@ -102,7 +109,7 @@ pub(super) fn read(
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }
-    pillion_cdc::internal::introduce(connectors[stand_ins..].iter_mut().map(|it| &mut it.config).collect());
+    pillion_cdc::introduce(connectors[stand_ins..].iter_mut().map(|it| &mut it.config).collect());
     problems.extend(clashes(&connectors[stand_ins..]));
     problems.extend(share_publications(&mut connectors[stand_ins..]));
     warnings.extend(shared_outboxes(&connectors[stand_ins..]));
@@ -211,7 +218,7 @@ fn share_publications(connectors: &mut [Connector]) -> Vec<String> {
                 own.name()
             ));
         }
-        pillion_cdc::internal::share_publication(&mut connectors[index].config, outboxes);
+        connectors[index].config.deployment.shared_outboxes = Some(outboxes);
     }
     problems
 }

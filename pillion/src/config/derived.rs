@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pillion_cdc::internal::subscription::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX};
+use pillion_cdc::subscription::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX};
 
 use super::layers::{Origin, Said, Setting, Settings};
 use super::{connectors, named};

@@ -1,16 +1,15 @@
 //! Every key with the value in force, for `pillion config`.
 
-use pillion_cdc::internal::subscription::subscription_settings;
+use pillion_cdc::subscription::subscription_settings;
 use pillion_cdc::{ConnectorConfig, SnapshotMode};
 
 use super::connectors::{Connector, NO_DATABASE};
-use super::keys;
 use super::layers::{Layers, Origin, Said, Setting};
-use super::named;
 use super::problem::ConfigurationError;
 use super::redaction::{HIDDEN, masked, without_salt};
 use super::subscriptions::Subscription;
 use super::typed::{Configuration, Parts};
+use super::{keys, named};
 
 /// What is listed of a connector with a name though it does not say it: nothing else it inherits is its own.
 const LISTED: [&str; 4] = [keys::POSTGRES_URL, keys::SLOT_NAME, keys::PUBLICATION_NAME, keys::CLIENT_ID];

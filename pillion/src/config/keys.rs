@@ -12,10 +12,9 @@ use std::ops::Deref;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use pillion_broker::BrokerConfig;
-use pillion_cdc::TopicCreation;
-pub(super) use pillion_cdc::internal::DEFAULT_BOOTSTRAP;
-use pillion_cdc::internal::subscription::subscription_settings;
-use pillion_cdc::internal::{capture_settings, connector_settings, is_mask};
+pub(super) use pillion_cdc::DEFAULT_BOOTSTRAP;
+use pillion_cdc::subscription::subscription_settings;
+use pillion_cdc::{TopicCreation, capture_settings, connector_settings, is_mask};
 use pillion_settings::Description;
 
 pub(crate) use environment::{Variable, environment_name, resembles_setting, variable, variable_suggestion};
@@ -128,8 +127,8 @@ pub(super) const TRANSFORMS: &str = "transforms";
 const SIMILARITY_MIN: f64 = 0.8;
 
 static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
-    let security = pillion_broker::internal::security_settings().filter(|setting| !listeners::is_shared(setting.name));
-    let broker = own::BROKER.descriptions().chain(pillion_broker::internal::broker_settings()).chain(security);
+    let security = pillion_broker::security_settings().filter(|setting| !listeners::is_shared(setting.name));
+    let broker = own::BROKER.descriptions().chain(pillion_broker::broker_settings()).chain(security);
     let mut keys: Vec<Key> = Vec::new();
     let mut add = |part: Part, settings: &mut dyn Iterator<Item = &'static Description>| {
         keys.extend(settings.map(|description| Key { part, description }));
@@ -138,9 +137,9 @@ static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
     // The manual lists `capture` directly after the database's URL.
     add(Part::Connector, &mut own::DATABASE.descriptions().take(1).chain(capture_settings().take(1)));
     add(Part::Connector, &mut own::DATABASE.descriptions().skip(1).chain(connector_settings()));
-    add(Part::Connector, &mut own::DATABASE_TLS.descriptions().chain(pillion_client::internal::security_settings()));
+    add(Part::Connector, &mut own::DATABASE_TLS.descriptions().chain(pillion_client::security_settings()));
     add(Part::Connector, &mut capture_settings().skip(1));
-    add(Part::Process, &mut own::PROCESS.descriptions().chain(pillion_console::internal::console_settings()));
+    add(Part::Process, &mut own::PROCESS.descriptions().chain(pillion_console::console_settings()));
     keys
 });
 

@@ -40,10 +40,7 @@ fn separator(key: &str) -> Option<&'static str> {
 /// Whether the key's entries are regular expressions for names. A wrong entry of these matches nothing, and causes no error.
 fn is_pattern_list(key: &str) -> bool {
     let is_of_topics = key.starts_with("topic.creation.") && (key.ends_with(".include") || key.ends_with(".exclude"));
-    is_of_topics
-        || key.ends_with(".list")
-        || key.ends_with(".propagate.source.type")
-        || pillion_cdc::internal::is_mask(key)
+    is_of_topics || key.ends_with(".list") || key.ends_with(".propagate.source.type") || pillion_cdc::is_mask(key)
 }
 
 /// The value of an array.

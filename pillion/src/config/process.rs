@@ -87,7 +87,7 @@ impl Listener {
     fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) {
         *servers = vec![self.address.clone()];
         if let Some(advertised) = &self.advertised {
-            pillion_client::internal::redirect(security, advertised.clone(), self.local.clone());
+            security.redirect(advertised.clone(), self.local.clone());
         }
     }
 

@@ -2,8 +2,7 @@
 //!
 //! Invariant: a setting that asks for a protection is either in effect, or named in a problem or a warning.
 
-use pillion_broker::internal::security_warnings;
-use pillion_broker::{BrokerConfig, ListenerConfig, SecurityProtocol};
+use pillion_broker::{BrokerConfig, ListenerConfig, SecurityProtocol, security_warnings};
 
 use super::kafka;
 use super::keys::listeners::{base, is_shared, listener_of};

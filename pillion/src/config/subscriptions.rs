@@ -2,7 +2,7 @@
 //!
 //! A subscription inherits the top-level database, cluster, TLS and SASL settings, and `auto.init`.
 
-use pillion_cdc::internal::subscription::{SubscriptionConfig, subscription_settings};
+use pillion_cdc::subscription::{SubscriptionConfig, subscription_settings};
 use pillion_client::SecurityConfig;
 
 use super::connectors::{is_address, postgres_url};

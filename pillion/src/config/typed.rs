@@ -102,11 +102,10 @@ impl Configuration {
             ),
             false => Default::default(),
         };
-        let declared =
-            plain.get("declared.topics").and_then(|list| pillion_broker::internal::parse_declared_topics(&list.value));
+        let declared = plain.get("declared.topics").and_then(|list| pillion_broker::parse_declared_topics(&list.value));
         for topic in declared.iter().flatten() {
             for connector in &mut connectors {
-                pillion_cdc::internal::declare_topic(&mut connector.config, &topic.name, topic.partitions);
+                connector.config.kafka.declared_topics.insert(topic.name.to_owned(), topic.partitions);
             }
         }
         let console = reader.console();

@@ -232,11 +232,12 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
         config.publication = format!("pillion_outbox_{name}");
         config.client_id = format!("pillion-cdc-{name}");
         config.auto_init = true;
-        config.status = Status::default();
-        statuses.push(config.status.clone());
+        let status = Status::default();
+        statuses.push(status.clone());
         connectors.push(Connector {
             section: Some((*name).to_owned()),
             config,
+            status,
             uses_own_broker: true,
             has_debezium_file: false,
             has_named_publication: true,

@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use pillion_console::Watched;
-use pillion_console::internal::{Idle, show_idle};
+use pillion_console::{Idle, Watched};
 use pillion_trace_context::redact;
 use tokio::time::sleep;
 
@@ -16,14 +15,14 @@ const EXIT_DELAY: Duration = Duration::from_secs(30);
 /// A second broker would compete for the first one's replication slots and backups.
 pub(super) fn report_further_replica(watched: &Watched) {
     tracing::warn!("{}", Idle::FurtherReplica.reason());
-    show_idle(watched, Idle::FurtherReplica);
+    watched.show_idle(Idle::FurtherReplica);
 }
 
 /// Delays the exit, so that the service can start if PostgreSQL keeps its events.
 pub(super) async fn after_failed_start(watched: &Watched, error: &anyhow::Error, data_directory: Option<&Path>) {
     let idle = Idle::FailedStart(redact::text(&format!("{error:#}")));
     tracing::error!(exit_in_seconds = EXIT_DELAY.as_secs(), "{}", idle.reason());
-    show_idle(watched, idle);
+    watched.show_idle(idle);
     sleep(EXIT_DELAY).await;
     // The container's exit would end a restore that runs under `kubectl exec`.
     if let Some(directory) = data_directory {

@@ -1,7 +1,7 @@
 //! Applies the memory budget to the connectors and subscriptions, and warns if they do not fit.
 
 use pillion_broker::{BrokerConfig, MemoryBudget};
-use pillion_cdc::internal::memory::{needed_bytes, share};
+use pillion_cdc::memory::{needed_bytes, share};
 use pillion_trace_context::telemetry;
 
 use crate::config::Configuration;

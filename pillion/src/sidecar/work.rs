@@ -5,10 +5,8 @@ use std::sync::Arc;
 use anyhow::Result;
 use futures_util::{FutureExt, TryFutureExt};
 use pillion_broker::ReplicaSet;
-use pillion_cdc::Connector;
-use pillion_cdc::internal::subscription::{self, SubscriptionConfig, SubscriptionState, SubscriptionStatus};
-use pillion_cdc::internal::{Terms, clear_pause};
-use pillion_console::internal::subscription_started;
+use pillion_cdc::subscription::{SubscriptionConfig, SubscriptionState, SubscriptionStatus};
+use pillion_cdc::{Terms, subscription};
 use pillion_console::{Cluster, Watched, WatchedConnector};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -66,13 +64,13 @@ impl Work {
         let terms = Terms(replica_set.as_ref().map(ReplicaSet::leadership));
         match self {
             Self::Connector(connector) => {
-                let (config, broker) = (connector.config.clone(), connector.config.bootstrap_servers.join(","));
+                let (handle, broker) = (connector.handle(), connector.config.bootstrap_servers.join(","));
                 let span = |name| tracing::error_span!(target: LOG_CONTEXT, "connector", name);
                 let _span = connector.section.as_ref().map_or_else(Span::none, span).entered();
-                tracing::info!(database = %config.postgres, slot = config.slot, broker, "connector is starting");
+                tracing::info!(database = %handle.postgres, slot = handle.slot, broker, "connector is starting");
                 let running = async move {
-                    let Some(set) = replica_set else { return Connector::run_on_thread(config, stop).await };
-                    Connector::run_while_leader(config, &set.status().name, set.leadership(), stop).await
+                    let Some(set) = replica_set else { return handle.run_on_thread(stop).await };
+                    handle.run_while_leader(&set.status().name, set.leadership(), stop).await
                 };
                 tokio::spawn(Box::pin(running).err_into().in_current_span())
             }
@@ -95,12 +93,12 @@ impl Work {
     pub(super) fn show_in(&self, watched: &Watched) {
         let (servers, security) = match self {
             Self::Connector(it) => {
-                let (name, status) = (it.name().to_owned(), it.config.status.clone());
-                watched.connector_started(WatchedConnector { name, status, config: Arc::new(it.config.clone()) });
+                watched
+                    .connector_started(WatchedConnector { name: it.name().to_owned(), handle: Arc::new(it.handle()) });
                 (&it.config.bootstrap_servers, &it.config.security)
             }
             Self::Subscription(config, status) => {
-                subscription_started(watched, Arc::clone(config), status.clone());
+                watched.subscription_started(Arc::clone(config), status.clone());
                 (&config.bootstrap_servers, &config.security)
             }
             Self::SlotCopies(_) | Self::Pruning(_) => return,
@@ -110,7 +108,7 @@ impl Work {
 
     pub(super) fn show_as_held(&self) {
         match self {
-            Self::Connector(connector) => clear_pause(&connector.config.status),
+            Self::Connector(connector) => connector.status.clear_pause(),
             Self::Subscription(_, status) => status.stand_by(),
             Self::SlotCopies(_) | Self::Pruning(_) => {}
         }
@@ -138,9 +136,7 @@ impl Work {
     /// Its entry in the file of failures, if its kind has one.
     pub(super) fn failure_entry(&self) -> Option<failures::Entry> {
         let (database, object, pause) = match self {
-            Self::Connector(it) => {
-                (&it.config.postgres, it.config.slot.clone(), it.config.status.pause().map(|it| it.reason))
-            }
+            Self::Connector(it) => (&it.config.postgres, it.config.slot.clone(), it.status.pause().map(|it| it.reason)),
             Self::Subscription(config, status) => {
                 let now = status.snapshot();
                 let pause = if now.state == SubscriptionState::Paused { now.error } else { None };

@@ -21,10 +21,7 @@ pub use pgbouncer::PgBouncer;
 pub use port::HeldPort;
 use programs::{as_user, find_binaries, find_version, readable_directory, run, service_user};
 
-/// Unstable items for pillion's own tests.
-pub mod internal {
-    pub use crate::successor::start_upgradable;
-}
+pub use successor::start_upgradable;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 

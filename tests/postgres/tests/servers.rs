@@ -81,7 +81,7 @@ async fn every_cluster_has_its_own_system_identifier() -> Result<()> {
 
 #[tokio::test]
 async fn a_failed_upgrade_shows_the_report_of_pg_upgrade() -> Result<()> {
-    let mut server = pillion_test_postgres::internal::start_upgradable(&[]).await?;
+    let mut server = pillion_test_postgres::start_upgradable(&[]).await?;
     // pg_upgrade refuses this type, and names the column only in a file.
     server.connect().await?.batch_execute("CREATE TABLE handlers (callback regproc)").await?;
     let error = server.upgrade().await.err().map(|error| format!("{error:#}")).unwrap_or_default();

@@ -1,7 +1,6 @@
 //! The broker commits a small transaction with its Produce request, so a lost response may hide a commit.
 
 use anyhow::Result;
-use pillion_client::internal::send_last;
 use pillion_client::{
     Client, ClientConfig, ProducerConfig, ProducerRecord, TransactionError, TransactionOutcome, TransactionalConfig,
     TransactionalProducer,
@@ -22,7 +21,7 @@ async fn commit(producer: &TransactionalProducer, sizes: &[usize]) -> Result<Tra
         ..ProducerRecord::default()
     };
     let transaction = producer.begin().await?;
-    send_last(&transaction, sizes.iter().map(|size| (record(*size), None)).collect()).await?;
+    transaction.send_last(sizes.iter().map(|size| (record(*size), None)).collect()).await?;
     Ok(transaction.commit())
 }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::{Rows, until_streaming};
 use pillion_test_kit::{Running, wait_for};
-use pillion_test_postgres::internal::start_upgradable;
+use pillion_test_postgres::start_upgradable;
 use serde_json::json;
 
 use crate::diagnosis::Scene;

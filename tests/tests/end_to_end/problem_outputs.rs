@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use pillion_broker::{Broker, BrokerConfig, RunningBroker};
-use pillion_console::internal::problems::{self, Problem, Severity, Subject, codes};
-use pillion_console::{Console, ConsoleConfig};
+use pillion_console::problems::{Problem, Severity, Subject, codes};
+use pillion_console::{Console, ConsoleConfig, problems};
 use pillion_test_kit::{PATIENCE, Pillion, http, wait_for};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use pillion_cdc::internal::backup::{Rewind, copy_slot, is_streaming, rewind_slot};
+use pillion_cdc::backup::{Rewind, copy_slot, is_streaming, rewind_slot};
 use pillion_cdc::{Connector, ConnectorConfig};
 use pillion_test_kit::postgres::until_streaming;
 use pillion_test_kit::{Pillion, Process, Program, Running, wait_for};
@@ -49,12 +49,12 @@ impl Scene {
         Pillion::connector(&self.postgres.url(), self.broker.address()).set(self.kind.1).args(flags).spawn()
     }
 
-    fn config(&self) -> Result<ConnectorConfig> {
+    fn config(&self) -> Result<Connector> {
         let mut config = ConnectorConfig::new(self.postgres.url().parse()?, vec![self.broker.address().to_owned()]);
         for (name, value) in self.kind.1.iter().filter_map(|setting| setting.split_once('=')) {
             config.set(name, value)?;
         }
-        Ok(ConnectorConfig { auto_init: true, ..config })
+        Ok(Connector::new(ConnectorConfig { auto_init: true, ..config }))
     }
 
     /// Creates the slot, and publishes event 0.
@@ -216,7 +216,7 @@ async fn a_rewound_connector_publishes_exactly_what_the_backup_lacks() -> Result
         let mut scene = Scene::new(kind).await?;
         scene.insert(1..=300).await?;
         let config = scene.config()?;
-        let connector = tokio::spawn(Connector::run_on_thread(config.clone(), Default::default()));
+        let connector = tokio::spawn(config.clone().run_on_thread(Default::default()));
         // The first backup races with the snapshot, and the second one with the stream.
         wait_for("the slot", || async { Ok(is_streaming(&config).then_some(())) }).await?;
         let mut backups = vec![(copy_slot(&config, "0123abcd", 1).await?, scene.back_up("first").await?)];

@@ -11,7 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use pillion_wire::ApiMessage;
 use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, HeartbeatRequest, MetadataRequest, ProduceRequest};
 use tokio::time::{Instant, sleep_until};

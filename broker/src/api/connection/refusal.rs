@@ -2,7 +2,7 @@
 
 use std::io;
 
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 
 use crate::api::dispatch::RequestResources;
 use crate::api::network::session::Session;

@@ -1,6 +1,6 @@
 //! Framing, authentication and TLS.
 
-use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
+use pillion_tls::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
 use rustls::pki_types::PrivateKeyDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use pillion_tls::internal::{Trust, Verifier};
-use pillion_tls::{Protocols, Source, TrustStore};
+use pillion_tls::{Protocols, Source, Trust, TrustStore, Verifier};
 use pillion_trace_context::http_client;
 use rustls::ClientConfig;
 

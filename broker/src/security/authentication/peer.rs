@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, TrustSource};
-use pillion_tls::{ClientAuth, Protocols, ReloadingServerConfig, TlsError};
+use pillion_tls::{
+    ClientAuth, ClientSettings, Protocols, ReloadingClientConfig, ReloadingServerConfig, TlsError, TrustSource,
+};
 
 use super::SecurityConfigError;
 use super::listener::{TlsSettings, key_store, trust_store};

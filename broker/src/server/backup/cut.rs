@@ -109,10 +109,12 @@ pub struct CutSegment {
     origin: Origin,
 }
 
-/// The source of `broker`'s backups.
-#[must_use]
-pub fn source(broker: &RunningBroker) -> BackupSource {
-    BackupSource(broker.observer().observed().clone())
+impl RunningBroker {
+    /// The source of `broker`'s backups.
+    #[must_use]
+    pub fn backup_source(&self) -> BackupSource {
+        BackupSource(self.observer().observed().clone())
+    }
 }
 
 impl BackupSource {

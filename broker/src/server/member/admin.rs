@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pillion_tls::internal::ReloadingClientConfig;
+use pillion_tls::ReloadingClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 

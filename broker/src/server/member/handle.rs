@@ -156,6 +156,16 @@ impl ReplicaSet {
             _ => self.0.command(command.into()).await.map_err(ReplicaSetError::new),
         }
     }
+
+    /// Notifies the other members of whether this process has a critical problem. Repeat it, because a busy member drops it.
+    pub fn share_verdict(&self, is_critical: bool) {
+        let _ = self.0.inputs.try_send(Input::ProblemsChecked(is_critical));
+    }
+
+    /// Sets the advice that an empty member gives instead of an election, until it has seen a leader.
+    pub fn advise_restore(&self, advice: String) {
+        self.0.local.lock().restore_advice = Some(advice);
+    }
 }
 
 impl Membership for Shared {
@@ -180,16 +190,6 @@ impl Membership for Shared {
             None
         }
     }
-}
-
-/// Notifies the other members of whether this process has a critical problem. Repeat it, because a busy member drops it.
-pub fn share_verdict(set: &ReplicaSet, is_critical: bool) {
-    let _ = set.0.inputs.try_send(Input::ProblemsChecked(is_critical));
-}
-
-/// Sets the advice that an empty member gives instead of an election, until it has seen a leader.
-pub fn advise_restore(set: &ReplicaSet, advice: String) {
-    set.0.local.lock().restore_advice = Some(advice);
 }
 
 /// A message for the driver.

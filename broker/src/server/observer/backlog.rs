@@ -55,27 +55,29 @@ impl Backlog {
     }
 }
 
-/// The transactional id of a partition's oldest open transaction.
-pub fn oldest_transactional_id(observer: &BrokerObserver, topic: &str, partition: i32) -> Option<Arc<str>> {
-    let state = observer.observed.state.upgrade()?;
-    let producer_id = state.topics.by_name(topic)?.partition(partition)?.oldest_open_producer()?;
-    state.transactions.shards().find_map(|shard| {
-        let all = shard.ask(|core, _| core.list(crate::clock::now_ms())).ok()?;
-        all.into_iter().find(|listed| listed.producer_id == producer_id).map(|listed| listed.transactional_id)
-    })
-}
+impl BrokerObserver {
+    /// The transactional id of a partition's oldest open transaction.
+    pub fn oldest_transactional_id(&self, topic: &str, partition: i32) -> Option<Arc<str>> {
+        let state = self.observed.state.upgrade()?;
+        let producer_id = state.topics.by_name(topic)?.partition(partition)?.oldest_open_producer()?;
+        state.transactions.shards().find_map(|shard| {
+            let all = shard.ask(|core, _| core.list(crate::clock::now_ms())).ok()?;
+            all.into_iter().find(|listed| listed.producer_id == producer_id).map(|listed| listed.transactional_id)
+        })
+    }
 
-/// Visits every group, whatever the observer's user may describe. It may block.
-pub fn visit_backlogs(observer: &BrokerObserver, visit: &mut dyn FnMut(GroupBacklog)) {
-    let Some(state) = observer.observed.state.upgrade() else { return };
-    for (shard, group) in sorted_groups(&state) {
-        let name = group.group_id;
-        let has_members = shard.ask(|core, _| core.member_count(&name)).is_ok_and(|count| count > 0);
-        let partitions = match group.group_type {
-            GroupType::Share => of_share_group(&state, shard, &name),
-            GroupType::Classic | GroupType::Consumer => of_consumer_group(&state, shard, &name),
-        };
-        visit(GroupBacklog { name, has_members, partitions });
+    /// Visits every group, whatever the observer's user may describe. It may block.
+    pub fn visit_backlogs(&self, visit: &mut dyn FnMut(GroupBacklog)) {
+        let Some(state) = self.observed.state.upgrade() else { return };
+        for (shard, group) in sorted_groups(&state) {
+            let name = group.group_id;
+            let has_members = shard.ask(|core, _| core.member_count(&name)).is_ok_and(|count| count > 0);
+            let partitions = match group.group_type {
+                GroupType::Share => of_share_group(&state, shard, &name),
+                GroupType::Classic | GroupType::Consumer => of_consumer_group(&state, shard, &name),
+            };
+            visit(GroupBacklog { name, has_members, partitions });
+        }
     }
 }
 

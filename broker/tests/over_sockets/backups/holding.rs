@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pillion_broker::internal::backup::{Cut, CutError, CutLog, reserve_memory};
+use pillion_broker::backup::{Cut, CutError, CutLog};
 use pillion_broker::{Disk, SimulatedDisk};
 
 use super::{COMPACTED, EAGER, block_on, overwrite, restore_to_disk, take_cut};
@@ -127,7 +127,7 @@ fn a_later_cut_or_a_stop_abandons_a_cut() {
 fn reserved_memory_lowers_the_budget_to_its_minimum_at_most() {
     for (budget, left) in [("33554432", Some(24 << 20)), ("10000000", Some(8 << 20)), ("-1", None)] {
         let mut config = config(Path::new("/data"), &[("memory.budget.bytes", budget)]);
-        reserve_memory(&mut config, 8 << 20);
+        config.reserve_memory(8 << 20);
         assert_eq!(config.memory_budget().bytes(), left);
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pillion_broker::SimulatedDisk;
-use pillion_broker::internal::backup::{Cut, Restore, RestoreError};
+use pillion_broker::backup::{Cut, Restore, RestoreError};
 
 use super::{RESTORED_MS, take_cut, write_logs};
 use crate::groups::share::consumer::start_on;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use pillion_broker::internal::backup::{Cut, Restore, RestoreError};
+use pillion_broker::backup::{Cut, Restore, RestoreError};
 use pillion_broker::{Disk, SimulatedDisk, inspect};
 use pillion_trace_context::causes;
 use pillion_wire::ErrorCode;

@@ -1,6 +1,6 @@
 //! Cuts of a leader, and new sets that are founded on them.
 
-use pillion_broker::internal::backup::{CutError, source};
+use pillion_broker::backup::CutError;
 use pillion_wire::messages::ProduceRequest;
 
 use crate::backups::{COMPACTED, EAGER, block_on, overwrite, restore_to_disk, take_cut};
@@ -14,7 +14,7 @@ fn a_change_of_leader_abandons_the_cut_and_the_successor_has_the_note() {
     let mut set = Set::formed(2, &[]);
     set.produce("before");
     let (leader, follower) = (set.leader(), set.followers()[0]);
-    let [old, new] = [leader, follower].map(|node| source(&set.process(node).broker));
+    let [old, new] = [leader, follower].map(|node| set.process(node).broker.backup_source());
     block_on(old.set_note(Some("history".to_owned()))).unwrap();
     assert!(!new.is_leader() && matches!(block_on(new.begin_cut()), Err(CutError::NotLeader)));
     let (preview, pending) = (block_on(old.preview()).unwrap(), block_on(old.begin_cut()).unwrap());
@@ -35,7 +35,7 @@ fn a_cut_of_uncommitted_records_fails_with_its_leader() {
     let _held = set.disk(set.followers()[0]).hold_syncs_of("/data/orders-0");
     let request = ProduceRequest { acks: 1, ..produce_request(TOPIC, 0, batch(&["uncommitted"])) };
     let offset = produce_with(&mut set.client(leader), &request, 12).base_offset;
-    let source = source(&set.process(leader).broker);
+    let source = set.process(leader).broker.backup_source();
     let pending = block_on(source.begin_cut()).unwrap();
     let finishing = std::thread::spawn(|| block_on(pending.finish()));
     assert_eq!(block_on(source.preview()).unwrap().logs.last().unwrap().end, offset);
@@ -53,7 +53,7 @@ fn a_leaders_backup_founds_a_new_set_whose_follower_copies_its_gaps() {
     eventually("compaction", || read_all(client, "table", 0).len() == 2);
     assert_eq!(alter(client, (2, "table"), &[("cleanup.policy", "delete"), ("retention.ms", "-1")]), 0);
     let mut restored = Set::new(&[("cluster.size", "2")]);
-    restore_to_disk(&take_cut(&source(&set.process(set.leader()).broker)), restored.disk(3)).unwrap();
+    restore_to_disk(&take_cut(&set.process(set.leader()).broker.backup_source()), restored.disk(3)).unwrap();
     drop(set);
     restored.start(3);
     restored.await_in_sync(&[3]);

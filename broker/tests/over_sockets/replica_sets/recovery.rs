@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use pillion_broker::internal::losses::{self, Loss, LossKind};
+use pillion_broker::losses::{Loss, LossKind};
 use pillion_broker::{Disk, ReplicaSetCommand};
 use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use pillion_wire::messages::{DeleteRecordsRequest, ProduceRequest};
@@ -66,7 +66,7 @@ fn start_damaged_first(set: &mut Set, damaged: i32) {
 pub(crate) fn settled_losses(set: &Set, node: i32) -> Vec<Loss> {
     let files = || set.disk(node).list(Path::new(DATA)).expect("the disk works");
     set.wait_for("the decision", || files().iter().all(|file| !file.name.contains("suspected")).then_some(()));
-    losses::list(&set.observer(node))
+    set.observer(node).losses()
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Users, ACLs, quotas, settings, and the state of consumer and share groups after a failover or a restore.
 
 use pillion_broker::SimulatedDisk;
-use pillion_broker::internal::backup;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use pillion_wire::messages::*;
@@ -46,7 +45,7 @@ fn users_acls_quotas_and_settings_survive() {
 
     fail_over(&mut set);
     let disk = SimulatedDisk::new();
-    restore_to_disk(&take_cut(&backup::source(&set.process(set.leader()).broker)), &disk).unwrap();
+    restore_to_disk(&take_cut(&set.process(set.leader()).broker.backup_source()), &disk).unwrap();
     let restored = share::start_on(&disk, &grants::SETTINGS);
     for address in [set.address(set.leader()), restored.address] {
         let [mut admin, mut alice] = ["admin", "alice"].map(|user| logged_in(Client::connect(address), user));

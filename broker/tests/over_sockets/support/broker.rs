@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use pillion_broker::internal::backup;
 use pillion_broker::{
     Broker, BrokerConfig, BrokerObserver, DataDirectoryError, Disk, RealDisk, RunningBroker, StartError, StopError,
-    Unready,
+    Unready, backup,
 };
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -98,7 +97,7 @@ impl TestBroker {
     }
 
     pub(crate) fn backups(&self) -> backup::BackupSource {
-        backup::source(self.running.as_ref().expect("it runs until it is stopped"))
+        self.running.as_ref().expect("it runs until it is stopped").backup_source()
     }
 
     /// A new connection.

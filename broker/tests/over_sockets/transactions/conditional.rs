@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use pillion_broker::Disk;
-use pillion_broker::internal::backup::CutError;
-use pillion_broker::internal::losses::{self, Loss};
+use pillion_broker::backup::CutError;
+use pillion_broker::losses::Loss;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_fetch::OffsetFetchRequestTopic;
 use pillion_wire::messages::produce::CONDITIONAL_COMMIT_FEATURE;
@@ -165,7 +165,7 @@ fn recover_after_deletion(machine: &mut Machine) -> Vec<Loss> {
     let mut client = machine.start();
     init(&mut client, ID, 5);
     assert_eq!(read_committed(&mut client, "a", 0), ["first", "event"]);
-    losses::list(&machine.broker().observer())
+    machine.broker().observer().losses()
 }
 
 #[test]

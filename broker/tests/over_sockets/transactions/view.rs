@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use bytes::Bytes;
-use pillion_broker::internal::{aborted_reads, log_ranges, losses, positions};
+use pillion_broker::losses;
 use pillion_wire::frame::encode_request;
 use pillion_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest, ListOffsetsResponse};
@@ -76,8 +76,8 @@ fn batches_of_any_size_are_served_without_markers_and_aborted_records() {
             assert_eq!(data.aborted_transactions.unwrap_or_default(), []);
         }
         assert_eq!(list_offset(&mut client, "v", 0, -1).offset, 7);
-        assert_eq!(log_ranges(&broker.observer(), "v")[0], 0..7);
-        assert_eq!(aborted_reads(&broker.observer(), Instant::now()), []);
+        assert_eq!(broker.observer().log_ranges("v")[0], 0..7);
+        assert_eq!(broker.observer().aborted_reads(Instant::now()), []);
     }
 }
 
@@ -322,14 +322,14 @@ fn without_the_view_kafka_go_is_listed_despite_read_committed() {
         let Chunk::Bytes(bytes) = chunk else { panic!("a request has no external records") };
         client.send_bytes(&bytes);
     }
-    eventually("the report", || aborted_reads(&broker.observer(), Instant::now()) == [(client_id.into(), "v".into())]);
+    eventually("the report", || broker.observer().aborted_reads(Instant::now()) == [(client_id.into(), "v".into())]);
 }
 
 #[test]
 fn without_the_view_a_consumer_of_aborted_records_is_listed() {
     let broker = TestBroker::fresh(&SETTINGS);
     let mut client = with_topic(&broker, &LASTING);
-    let listed = || aborted_reads(&broker.observer(), Instant::now());
+    let listed = || broker.observer().aborted_reads(Instant::now());
     transact(&mut client, &["committed"], true);
     transact(&mut client, &["aborted"], false);
     assert_eq!(producer::read_committed(&mut client, "v", 0), ["committed"]);
@@ -352,7 +352,7 @@ fn a_group_has_no_lag_after_a_restart_that_follows_a_long_aborted_transaction() 
     broker.stop();
     let broker = TestBroker::start(directory.path(), &VIEW);
     broker.await_coordinators();
-    assert_eq!(positions(&broker.observer(), "g", 1)[0].1[0].lag, 0);
+    assert_eq!(broker.observer().positions("g", 1)[0].1[0].lag, 0);
 }
 
 #[test]

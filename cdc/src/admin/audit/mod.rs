@@ -17,7 +17,7 @@ mod evidence;
 mod repair;
 mod report;
 mod rows;
-pub(crate) mod tables;
+pub mod tables;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -1,6 +1,6 @@
 //! `pillion doctor`: everything that can be looked at beforehand, in the order in which one depends on another.
 
-pub(crate) mod activity;
+pub mod activity;
 mod advice;
 mod broker;
 mod captured;
@@ -16,7 +16,8 @@ use pillion_trace_context::causes;
 use tokio::sync::Notify;
 
 use crate::catalog::{Catalog, Source};
-use crate::config::{ConnectorConfig, Delivery, SourceMode, unknown_converters};
+use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
@@ -234,8 +235,10 @@ impl Found {
         if let Some(holder) = identity::holder(client, &config.slot).await? {
             self.0.push(Finding::passed(Check::Role, format!("{} is polled by {holder}", config.slot)));
         }
-        let (catalog, options) =
-            (Catalog::of(client, &config.tables, &config.publication).await?, Options::new(config));
+        let (catalog, options) = (
+            Catalog::of(client, &config.tables, &config.publication).await?,
+            Options::new(&Connector::new(config.clone())),
+        );
         let mut failures = preflight::unreadable(client, &catalog).await?;
         if failures.is_empty() {
             self.0.push(Finding::passed(Check::Tables, format!("{} can be read", names(&catalog))));
@@ -312,7 +315,7 @@ impl Found {
         let is_first_start = !pending.is_empty() && failures.is_empty();
         self.0.extend(pending);
         self.report(failures, &catalog, config);
-        self.warn(Check::Columns, Vec::from_iter(unknown_converters(config)));
+        self.warn(Check::Columns, Vec::from_iter(config.unknown_converters()));
         if catalog.publication.is_none() && is_first_start {
             self.warn(Check::Tables, catalog.unmatched.iter().map(start::awaited).collect());
         } else if catalog.publication.is_none() {

@@ -7,6 +7,7 @@ use crate::admin::holder::reader;
 use crate::catalog::Catalog;
 use crate::config::{Autocreate, ConnectorConfig, Delivery, SnapshotMode, SourceMode};
 use crate::connector::start::{choices, same_capture, start_lsn, start_position};
+use crate::handle::Connector;
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
@@ -16,15 +17,14 @@ use crate::publish::inspection;
 use crate::setup::publication;
 use crate::source::polling::poller::of_stopped;
 use crate::source::polling::{self, Options, identity};
-use crate::source::snapshot;
-use crate::source::{ReplicationError, of_control, replication};
+use crate::source::{ReplicationError, of_control, replication, snapshot};
 
 /// How many changes of a slot's backlog doctor searches for the note of the slot's creation.
 const PEEKED_CHANGES_MAX: usize = 10_000;
 
 /// Doctor's finding if a connector that started now would refuse to.
 pub(super) async fn check(config: &ConnectorConfig) -> Option<Finding> {
-    let (verdict, message) = match rehearse(config).await.err()? {
+    let (verdict, message) = match rehearse(&Connector::new(config.clone())).await.err()? {
         error if error.is_retryable() => {
             (Verdict::Warning, format!("the stored progress was not checked: {}", causes::text(&error)))
         }
@@ -65,7 +65,7 @@ pub(super) async fn takeover_refusal(
     client: &Client,
     config: &ConnectorConfig,
 ) -> Result<Option<String>, ControlError> {
-    let has_debezium_file = config.autocreate().or(config.kafka.table_autocreate).is_some();
+    let has_debezium_file = config.autocreate().or(config.table_autocreate).is_some();
     if !config.takes_slot_over() && !has_debezium_file {
         return Ok(None);
     }
@@ -82,7 +82,7 @@ pub(super) fn awaited(table: &TableName) -> String {
     )
 }
 
-async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
+async fn rehearse(config: &Connector) -> Result<(), ReplicationError> {
     let control = Control::connect(&config.postgres).await.map_err(of_control)?;
     // A running connector has passed this check, and moves what it would compare.
     if reader(control.client(), config).await.map_err(of_control)?.is_some() {

@@ -5,7 +5,6 @@
 
 use pillion_client::AclOperation::{self, Alter};
 use pillion_client::Client;
-use pillion_client::internal::topic_operations;
 
 use super::{LetterError, state_topic};
 
@@ -15,7 +14,7 @@ pub(in crate::admin) async fn permits(
     topic: &str,
     needed: &[AclOperation],
 ) -> Result<Option<bool>, LetterError> {
-    let allowed = topic_operations(&client.admin(), topic).await?;
+    let allowed = client.admin().topic_operations(topic).await?;
     Ok(allowed.map(|allowed| needed.iter().all(|operation| allowed & (1 << *operation as i32) != 0)))
 }
 

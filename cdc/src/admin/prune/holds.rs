@@ -15,6 +15,7 @@ use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
 use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE, rewrites_query};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
 use crate::preflight::creation_note;
@@ -69,7 +70,7 @@ impl From<ControlError> for HoldError {
 /// Narrows a [`Rule`] step by step.
 pub(super) struct Holds<'a> {
     control: &'a Control,
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     catalog: Catalog,
     rule: &'a mut Rule,
     /// The reasons for which old rows are kept, each with its fix.
@@ -79,7 +80,7 @@ pub(super) struct Holds<'a> {
 impl<'a> Holds<'a> {
     pub(super) async fn new(
         control: &'a Control,
-        config: &'a ConnectorConfig,
+        config: &'a Connector,
         rule: &'a mut Rule,
     ) -> Result<Holds<'a>, PruneError> {
         let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;

@@ -13,7 +13,7 @@
 mod earlier_rows;
 mod holds;
 mod id_set;
-pub(crate) mod retention;
+pub mod retention;
 mod rows;
 mod whole_partitions;
 

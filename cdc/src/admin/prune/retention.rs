@@ -15,6 +15,7 @@ use crate::admin::coverage::Coverage;
 use crate::admin::letters::{self, LetterError, access};
 use crate::admin::outbox_only::shared_outboxes;
 use crate::config::{ConnectorConfig, Delivery, OnError, SourceMode};
+use crate::handle::Connector;
 use crate::progress::system_id_of;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,23 +32,18 @@ pub struct PruneReport {
 /// The allowance for the time between a row's insertion and its event's arrival in a backup.
 const PUBLISHING_TIME: Duration = Duration::from_secs(3600);
 
-/// `outbox.retention.ms`.
-pub fn outbox_retention(config: &ConnectorConfig) -> Option<Duration> {
-    config.kafka.outbox_retention
-}
-
 /// Prunes the rows whose retention ended more than `backup_age` ago; `None` stands for a first backup that is missing.
 /// `others` are the process's other connectors; of those that share a table, the longest retention applies.
 ///
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_expired(
-    config: &ConnectorConfig,
+    config: &Connector,
     others: &[Arc<ConnectorConfig>],
     backup_age: Option<Duration>,
 ) -> Result<PruneReport, String> {
     let readers = readers(config, others).await?;
-    let retention = readers.iter().filter_map(|it| outbox_retention(it)).max().unwrap_or(Duration::MAX);
+    let retention = readers.iter().filter_map(|it| it.outbox_retention).max().unwrap_or(Duration::MAX);
     let older_than = retention.saturating_add(backup_age.unwrap_or_default());
     let options = PruneOptions { older_than, batch: 5000, wait: CATCH_UP_TIMEOUT, dry_run: false };
     let mark = config.status.progress().mark();
@@ -89,7 +85,7 @@ pub async fn prune_expired(
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_on_request(
-    config: &ConnectorConfig,
+    config: &Connector,
     others: &[&ConnectorConfig],
     options: &PruneOptions,
     has_cluster: bool,
@@ -105,12 +101,15 @@ pub async fn prune_on_request(
         holds.add(&format!("{ROW_TIME} < to_timestamp({limit_ms} / 1000.0)"), reason.to_owned()).await.map_err(text)?;
     }
     let mut notes = Vec::new();
-    for reader in [config].into_iter().chain(others.iter().copied()) {
+    for reader in [&config.config].into_iter().chain(others.iter().copied()) {
         holds.add_recreated_slot(&reader.slot).await.map_err(text)?;
         let checked = async {
             let client = letters::connect(reader).await?;
-            let pollers =
-                if std::ptr::eq(reader, config) { holds.add_pollers(&client, &[&config.slot]).await } else { Ok(()) };
+            let pollers = if std::ptr::eq(reader, &config.config) {
+                holds.add_pollers(&client, &[&config.slot]).await
+            } else {
+                Ok(())
+            };
             let letters = add_visible_letters(&mut holds, &client, reader).await;
             let losses = holds.add_recorded_losses(&client, reader, letters.is_ok() && !is_forced).await;
             client.shutdown().await;

@@ -112,7 +112,10 @@ fn a_dead_letter_is_masked_and_bounded() {
     assert!(!text(&record.value).contains("secret"));
     assert!(text(&record.value).len() <= crate::router::DEAD_LETTER_VALUE_BYTES_MAX);
     assert_eq!((text(&record.key), header(&record, "id")), (r#"{"id":1}"#, Some("0/100:3:0")));
-    assert_eq!(crate::outbox::DeadLetter::read(record.value.as_deref().unwrap()).unwrap().table, "public.customers");
+    assert_eq!(
+        crate::admin::dead_letter::DeadLetter::read(record.value.as_deref().unwrap()).unwrap().table,
+        "public.customers"
+    );
 }
 
 #[test]

@@ -115,7 +115,7 @@ impl Diagnosis {
             last_commit_ms: stored.as_ref().and_then(Stored::commit_time_ms),
             has_lost_commits,
             is_polled: attempt.is_polled(),
-            retention_ms: config.kafka.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64),
+            retention_ms: config.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64),
             has_times: outbox.has_times(),
             has_default_times: outbox.has_default_times(),
             next_xid: outbox.next_xid,
@@ -202,7 +202,7 @@ async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &Serv
     if has_others && best.is_none() && !attempt.is_polled() && predecessor::find(client, config, &name).await?.is_some()
     {
         // An earlier dump on a new server has neither the address nor the last rows. Both raise doubts, so a person decides.
-        if config.kafka.skips_undone && unproven.len() == 1 {
+        if config.recovery.skips_undone && unproven.len() == 1 {
             return Ok(unproven.pop());
         }
         let reason = "another database has published under this slot.name, and nothing shows that this one has replaced it. If it has, use the former address or --accept-timeline. Otherwise give this connector its own slot.name";

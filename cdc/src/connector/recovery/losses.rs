@@ -132,7 +132,7 @@ impl Losses {
         let Attempt { config, control, client, .. } = attempt;
         let unclear = |reason: &str| Ok(Self::unlisted(reason));
         let Some(stored) = &diagnosis.stored else { return Ok(Self::default()) };
-        let stated = config.kafka.undone_since_ms.map(Fork::Stated);
+        let stated = config.recovery.undone_since_ms.map(Fork::Stated);
         if config.router.event_timestamp.is_some() {
             return unclear("table.field.event.timestamp hides when they were committed");
         }
@@ -153,7 +153,7 @@ impl Losses {
             outbox.client.batch_execute("COMMIT").await?;
             return unclear("the outbox has no earlier row that shows where the loss begins");
         };
-        let retention_ms = config.kafka.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
+        let retention_ms = config.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
 
         let known = undone::current_records(client).await?;
         let mut search = Search {

@@ -39,7 +39,8 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::config::{Delivery, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::{Control, Lsn};
 use crate::progress::anchor::{Anchor, Point, Sample};
 use crate::progress::gap::Gap;
@@ -90,14 +91,14 @@ impl Plan {
 
 /// The connections of one attempt.
 struct Attempt<'a> {
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     control: Control,
     cluster: KafkaCluster,
     client: Client,
 }
 
 /// Finds out what [`recover`] would do, and changes nothing. `None` if there is no gap.
-pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
+pub fn plan(config: &Connector) -> BoxFuture<'_, Result<Option<Plan>>> {
     Box::pin(async {
         let attempt = Attempt::connect(config).await?;
         if config.capture.is_enabled() {
@@ -114,7 +115,7 @@ pub fn plan(config: &ConnectorConfig) -> BoxFuture<'_, Result<Option<Plan>>> {
 }
 
 /// Fills the gap, unless it has doubts beyond the `accepted` ones. `None` if there is no gap.
-pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
+pub fn recover<'a>(config: &'a Connector, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
     Box::pin(async {
         let _turn = room::take_turn(config).await;
         let attempt = Attempt::connect(config).await?;
@@ -125,12 +126,12 @@ pub fn recover<'a>(config: &'a ConnectorConfig, accepted: &'a [Doubt]) -> BoxFut
 }
 
 impl<'a> Attempt<'a> {
-    async fn connect(config: &'a ConnectorConfig) -> Result<Self> {
+    async fn connect(config: &'a Connector) -> Result<Self> {
         if config.delivery != Delivery::ExactlyOnce {
             let reason = "recovery needs delivery=exactly-once; follow the other steps in the connector's error";
             return Err(RecoveryError::Refused(reason.to_owned()));
         }
-        let cluster = KafkaCluster::new(config);
+        let cluster = KafkaCluster::of(config);
         Ok(Self {
             config,
             control: Control::connect(&config.postgres).await?,
@@ -217,8 +218,8 @@ impl<'a> Attempt<'a> {
     /// Lists the undone events if the subscriptions are to skip them, and adds a doubt if the list may be incomplete.
     async fn find_losses(&self, diagnosis: &mut Diagnosis, lineage: &Lineage) -> Result<Option<Losses>> {
         let losses = match lineage {
-            _ if self.config.kafka.undone_since_ms.is_some() => Box::pin(Losses::find(self, diagnosis)).await?,
-            _ if !self.config.kafka.skips_undone => return Ok(None),
+            _ if self.config.recovery.undone_since_ms.is_some() => Box::pin(Losses::find(self, diagnosis)).await?,
+            _ if !self.config.recovery.skips_undone => return Ok(None),
             Lineage::Rewound(_) => Box::pin(Losses::find(self, diagnosis)).await?,
             Lineage::Unclear if diagnosis.assessment.has_lost_commits => {
                 Losses::unlisted("nothing shows whether their rows were deleted or lost")
@@ -272,8 +273,8 @@ impl<'a> Attempt<'a> {
             slot::remove(self).await?;
         }
         if *missing_rows > 0 {
-            let config =
-                ConnectorConfig { adopt_slot: false, accept_timeline: false, slot_start_lsn: None, ..config.clone() };
+            let mut config = config.clone();
+            (config.adopt_slot, config.accept_timeline, config.slot_start_lsn) = (false, false, None);
             let done = CancellationToken::new();
             let rows = source::MissingRows {
                 outbox: &outbox,
@@ -371,16 +372,6 @@ fn require_consent(diagnosis: &Diagnosis, accepted: &[Doubt], lineage: &Lineage)
         _ => "Run `pillion recover`, which shows its plan and asks",
     };
     Err(RecoveryError::Doubtful { advice: advice.to_owned(), cause: diagnosis.cause.clone(), doubts: doubts.clone() })
-}
-
-/// Makes a recovery leave the undone events to the subscriptions, whatever `undone.events` is.
-pub fn keep_undone(config: &mut ConnectorConfig) {
-    config.kafka.skips_undone = false;
-}
-
-/// Makes a recovery list the connector's events since this time as undone, unless the outbox has their rows.
-pub fn undo_since(config: &mut ConnectorConfig, time_ms: i64) {
-    config.kafka.undone_since_ms = Some(time_ms);
 }
 
 async fn commit(mut publisher: impl Publisher, progress: &Progress) -> Result<()> {

@@ -11,8 +11,9 @@ use super::outbox::Outbox;
 use super::slot::{Cause, becomes_free};
 use super::tails::{self, header};
 use super::{Attempt, Doubt, tables};
-use crate::config::{ConnectorConfig, OnFailure};
+use crate::config::OnFailure;
 use crate::connector::error::ConnectorError;
+use crate::handle::Connector;
 use crate::status::Lineage;
 
 const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ enum Finding {
 }
 
 /// Tells the process's subscriptions whether the database of a failed connector has gone back in time.
-pub(in crate::connector) async fn examine(config: &ConnectorConfig, error: &ConnectorError) {
+pub(in crate::connector) async fn examine(config: &Connector, error: &ConnectorError) {
     let lineage = config.status.lineage();
     if !lineage.is_watched() || config.on_failure == OnFailure::Stop {
         return;
@@ -77,7 +78,7 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
 /// The meaning of a gap for the subscriptions.
 pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Lineage> {
     let is_replaced = diagnosis.stored.as_ref().is_some_and(|it| it.progress.system_id != diagnosis.server.system_id);
-    let options = &attempt.config.kafka;
+    let options = &attempt.config.recovery;
     let rewound = |time| Lineage::Rewound(if options.skips_undone { skipping_advice(time) } else { advice(time) });
     Ok(match judge(&diagnosis.assessment, is_replaced) {
         Finding::FailedOver if options.skips_undone => Lineage::Rewound(FAILOVER_ADVICE.to_owned()),

@@ -60,7 +60,7 @@ async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Res
         let name: String = row.try_get(0)?;
         let is_copy_of = |slot: &str| copy_name::parse(slot, &name).is_some();
         let is_own = is_copy_of(&config.slot);
-        if !is_own && !config.kafka.configured.iter().any(|(slot, _)| is_copy_of(slot)) {
+        if !is_own && !config.deployment.configured.iter().any(|(slot, _)| is_copy_of(slot)) {
             continue;
         }
         match slot_state(control, &name).await? {
@@ -75,7 +75,7 @@ async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Res
 
 /// Whether the connector of a copy is streaming, so that it does not need the copy now and can take another.
 async fn is_source_active(control: &Control, config: &ConnectorConfig, copy: &str) -> Result<bool> {
-    let Some((slot, _)) = config.kafka.configured.iter().find(|(slot, _)| copy_name::parse(slot, copy).is_some())
+    let Some((slot, _)) = config.deployment.configured.iter().find(|(slot, _)| copy_name::parse(slot, copy).is_some())
     else {
         return Ok(false);
     };

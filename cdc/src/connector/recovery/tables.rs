@@ -7,7 +7,6 @@ use tokio_util::sync::CancellationToken;
 use super::error::{RecoveryError, Result};
 use super::slot::{self, Cause, NewSlot};
 use super::{Attempt, Doubt, Plan, probe};
-use crate::config::ConnectorConfig;
 use crate::connector::{run, start};
 use crate::postgres::server;
 use crate::preflight::captured;
@@ -58,7 +57,8 @@ pub(super) async fn recover(
     }
     let name = attempt.name(&server::connect(control.url(), &config.slot).await?.0.system_id);
     let before = cluster.read_stored(client, &name).await?.map(|it| it.progress.end_lsn);
-    let config = ConnectorConfig { adopt_slot: true, accept_timeline: true, ..(*config).clone() };
+    let mut config = (*config).clone();
+    (config.adopt_slot, config.accept_timeline) = (true, true);
     let done = CancellationToken::new();
     let running = async {
         let outcome = run::run(config.clone(), PostgresSource::new(&config), cluster, done.clone()).await;

@@ -6,9 +6,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{RecoveryError, recover};
 use crate::backoff::Backoff;
-use crate::config::ConnectorConfig;
 use crate::connector::error::ConnectorError;
 use crate::connector::start::choices;
+use crate::handle::Connector;
 use crate::preflight::CheckFailure;
 use crate::progress::Choices;
 use crate::publish::Cluster;
@@ -20,7 +20,7 @@ const DELAY_MIN: Duration = Duration::from_millis(200);
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
 pub(in crate::connector) async fn run(
-    mut config: ConnectorConfig,
+    mut config: Connector,
     cluster: &impl Cluster,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {

@@ -31,13 +31,14 @@ use super::former_owner::StreamPlace;
 use super::refusals::Refusals;
 use super::relay::Relay;
 use super::waiting::Waiting;
-use crate::config::{ConnectorConfig, Delivery, SourceMode};
+use crate::config::{Delivery, SourceMode};
+use crate::handle::Connector;
 use crate::postgres::{Lsn, pace};
 use crate::progress::{Overlap, Progress};
 use crate::publish::{PublishError, Publisher};
 use crate::router::Router;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
-use crate::status::{Lineage, PAUSE_TIMEOUT, PauseRequest, flow};
+use crate::status::{Lineage, PAUSE_TIMEOUT, PauseRequest};
 use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
@@ -81,7 +82,7 @@ pub(super) struct Stream<'a, S, P: Publisher> {
 /// What a stream goes by.
 #[derive(Clone, Copy)]
 pub(super) struct Via<'a> {
-    pub(super) config: &'a ConnectorConfig,
+    pub(super) config: &'a Connector,
     pub(super) router: &'a Router,
     pub(super) relay: &'a Relay,
 }
@@ -231,7 +232,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let is_idle =
             !self.writer.has_in_flight() && !self.writer.has_uncommitted() && self.reader.transaction().is_none();
         let is_caught_up = if self.via.config.source_options.mode == SourceMode::Polling {
-            is_idle && self.started.elapsed() >= FIRST_POLL_TIME && !flow(status).has_unreceived
+            is_idle && self.started.elapsed() >= FIRST_POLL_TIME && !status.flow().has_unreceived
         } else {
             let published = self.committed().end_lsn.max(if is_idle { self.decoded_lsn } else { Lsn::ZERO });
             published >= self.opened_lsn.max(self.reader.server_lsn())

@@ -94,7 +94,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             if membership == Membership::Outbox {
                 from_catalog(self.tables.complete(relation_id, self.reader.transaction_id(), self.via)).await?;
             }
-            if self.tables.classify(relation_id, membership, config.kafka.schedule.table.as_ref()) {
+            if self.tables.classify(relation_id, membership, config.schedule.table.as_ref()) {
                 let cause = from_catalog(added_tables::cause_of_skipped_rows(config, relation_id, &name)).await?;
                 self.tables.set_skipped(relation_id, cause);
             }

@@ -59,7 +59,7 @@ impl Tables {
     pub(super) fn new(config: &ConnectorConfig) -> Tables {
         Tables {
             invalid_operation: config.router.invalid_operation,
-            tolerates_missing_columns: config.kafka.tolerates_missing_columns,
+            tolerates_missing_columns: config.tolerates_missing_columns,
             by_id: BTreeMap::new(),
             has_forgotten: false,
             base_types: BTreeMap::new(),

@@ -15,8 +15,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::Backoff;
-use crate::config::{ConnectorConfig, SourceMode};
+use crate::config::SourceMode;
 use crate::connector::error::ConnectorError;
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::slot_state;
 use crate::status::{StartStage, State};
@@ -42,7 +43,7 @@ struct Failure {
 
 /// Runs the connector until it is cancelled, however often it fails. A failure that coincides with the shutdown is
 /// retried by the next start, so it does not affect the exit code either.
-pub(super) async fn supervise(mut config: ConnectorConfig, cancelled: CancellationToken) {
+pub(super) async fn supervise(mut config: Connector, cancelled: CancellationToken) {
     let mut failure = None;
     loop {
         let outcome = tokio::select! {
@@ -99,7 +100,7 @@ impl Failure {
 }
 
 /// Ends the pause once the running attempt has got past `failure`.
-async fn watch_for_recovery(config: &ConnectorConfig, failure: &mut Option<Failure>) -> std::convert::Infallible {
+async fn watch_for_recovery(config: &Connector, failure: &mut Option<Failure>) -> std::convert::Infallible {
     let status = &config.status;
     while let Some(current) = failure {
         sleep(CHECK_INTERVAL).await;
@@ -119,7 +120,7 @@ async fn watch_for_recovery(config: &ConnectorConfig, failure: &mut Option<Failu
 }
 
 /// Keeps the lag and WAL metrics current: a paused connector's slot retains more and more WAL.
-pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
+pub(super) async fn refresh_slot_status(config: &Connector) {
     if config.source_options.mode == SourceMode::Polling {
         return;
     }
@@ -139,7 +140,7 @@ pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
 
 /// A retry is not a new start. The operator allowed these for the situation at the start, and applying them to a later
 /// one would skip rows silently.
-pub(super) fn revoke_used_permissions(config: &mut ConnectorConfig) {
+pub(super) fn revoke_used_permissions(config: &mut Connector) {
     let seen = config.status.snapshot();
     config.adopt_slot &= seen.sessions == 0;
     config.accept_timeline &= config.status.start_stage() == StartStage::Unverified;

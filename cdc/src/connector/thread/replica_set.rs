@@ -11,8 +11,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::suspension;
-use crate::config::{ConnectorConfig, SourceMode};
+use crate::config::SourceMode;
 use crate::connector::error::ConnectorError;
+use crate::handle::Connector;
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl};
 use crate::preflight::slot_state;
 use crate::terms::Terms;
@@ -22,7 +23,7 @@ const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// [`Connector::run_while_leader`](crate::Connector::run_while_leader).
 pub(in crate::connector) async fn supervise(
-    mut config: ConnectorConfig,
+    mut config: Connector,
     replica_set: &str,
     leadership: watch::Receiver<Option<i32>>,
     cancelled: CancellationToken,
@@ -37,7 +38,7 @@ pub(in crate::connector) async fn supervise(
             never = wait_for_slot(&config) => match never {},
         };
         tracing::info!(epoch, "this member is the leader, so the connector starts");
-        config.kafka.leadership = Some(Leadership::new(replica_set, &config.slot, epoch));
+        config.leadership = Some(Leadership::new(replica_set, &config.slot, epoch));
         config.status.stream().begin_term(epoch, leadership.clone());
         let stop = cancelled.child_token();
         let mut running = Box::pin(suspension::supervise(config.clone(), stop.clone()));
@@ -64,7 +65,7 @@ impl PostgresUrl {
 }
 
 /// Notes the slot's position once it exists. From then on, a service beside a follower may write events.
-async fn wait_for_slot(config: &ConnectorConfig) -> Infallible {
+async fn wait_for_slot(config: &Connector) -> Infallible {
     while config.source_options.mode != SourceMode::Polling && config.status.snapshot().confirmed_lsn == Lsn::ZERO {
         let query = async { slot_state(&Control::connect(&config.postgres).await?, &config.slot).await };
         if let Ok(Ok(Some(slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await {

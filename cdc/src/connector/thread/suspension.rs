@@ -10,8 +10,8 @@ use pillion_trace_context::causes;
 use tokio_util::sync::CancellationToken;
 
 use super::pause::{refresh_slot_status, revoke_used_permissions};
-use crate::config::ConnectorConfig;
 use crate::connector::error::ConnectorError;
+use crate::handle::Connector;
 use crate::schedule;
 use crate::status::{StartStage, State};
 
@@ -19,7 +19,7 @@ use crate::status::{StartStage, State};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs the connector whenever it is not suspended, until it is cancelled or fails.
-pub(super) async fn supervise(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+pub(super) async fn supervise(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     // It outlives the connector's attempts, because events become overdue during a pause.
     let scheduler = schedule::run(&config);
     tokio::select! {
@@ -28,7 +28,7 @@ pub(super) async fn supervise(config: ConnectorConfig, cancelled: CancellationTo
     }
 }
 
-async fn run_unless_suspended(mut config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+async fn run_unless_suspended(mut config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     let status = config.status.clone();
     loop {
         let stop = cancelled.child_token();
@@ -61,7 +61,7 @@ async fn run_unless_suspended(mut config: ConnectorConfig, cancelled: Cancellati
     }
 }
 
-async fn keep_metrics_current(config: &ConnectorConfig) -> Infallible {
+async fn keep_metrics_current(config: &Connector) -> Infallible {
     loop {
         refresh_slot_status(config).await;
         tokio::time::sleep(REFRESH_INTERVAL).await;

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::TlsFailure;
 use rustls::CertificateError;
 
 use super::{TlsMode, TlsSettings};

@@ -15,8 +15,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use pillion_tls::internal::{Store, Trust, Verifier, identity};
-use pillion_tls::{KeyStore, Source, TrustStore};
+use pillion_tls::{KeyStore, Source, Store, Trust, TrustStore, Verifier, identity};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -13,6 +13,7 @@ use super::KafkaCluster;
 use super::partition_counts::HEADER_PREFIX;
 use super::predecessor::{is_other_service, namesakes};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::progress::{self, system_id_of};
 use crate::status::Status;
 
@@ -55,7 +56,7 @@ pub(crate) async fn retired_producer_ids(client: &Client, config: &ConnectorConf
 }
 
 /// Adds the topics in the stored progress to the connector's status.
-pub(crate) async fn recall_destinations(config: &ConnectorConfig) {
+pub(crate) async fn recall_destinations(config: &Connector) {
     let Ok(client) = KafkaCluster::new(config).command_client().await else { return };
     let topics = client.admin().list_topics().await.unwrap_or_default();
     for topic in progress_topics(config, &topics) {

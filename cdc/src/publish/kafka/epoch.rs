@@ -5,7 +5,6 @@
 
 use std::error::Error;
 
-use pillion_client::internal::epoch_lag;
 use pillion_client::{Client, ErrorCode, ProduceError, TransactionalProducer};
 
 use super::errors::of_transaction;
@@ -35,7 +34,7 @@ pub(super) async fn take_id(
     let mut producer = client.transactional_producer(config.clone()).await.map_err(of_transaction)?;
     let Some((topic, partition)) = cluster.rejecting_partition.lock().take() else { return Ok(producer) };
     // If the previous producer was only fenced, the new one is ahead of the partition.
-    let lag = tokio::time::timeout(inspection::TIMEOUT, epoch_lag(&producer, &topic, partition)).await;
+    let lag = tokio::time::timeout(inspection::TIMEOUT, producer.epoch_lag(&topic, partition)).await;
     let Ok(Some(lag)) = lag else { return Ok(producer) };
     let cause = format!(
         "partition {topic}-{partition} has a later producer epoch than the transaction coordinator. The broker was probably restored from a copy that was taken while it was running, so its topics may lack or repeat events"

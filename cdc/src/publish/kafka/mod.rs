@@ -1,12 +1,12 @@
 //! A Kafka cluster through our own client: topics made when missing, records sent in transactions with the progress
 //! they amount to (exactly once), or idempotently (at least once).
 
-pub(crate) mod authorship;
+pub mod authorship;
 mod commit_limit;
 pub(crate) mod creation;
 mod epoch;
 mod errors;
-pub(crate) mod inspection;
+pub mod inspection;
 mod last_commit;
 mod moved_keys;
 mod partition_counts;
@@ -32,6 +32,7 @@ use pillion_client::{
 
 use super::{Asked, Cluster, Delivered, PublishError, Publisher};
 use crate::config::{ConnectorConfig, Delivery, OnPartitionsChanged};
+use crate::handle::Connector;
 use crate::progress::mark::letter_position;
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
@@ -49,7 +50,7 @@ mod tests;
 
 /// The cluster a configuration names.
 pub(crate) struct KafkaCluster {
-    config: ConnectorConfig,
+    config: Connector,
     /// Of all its publishers.
     partition_counts: Arc<Mutex<PartitionCounts>>,
     commit_limit: Arc<Mutex<CommitLimit>>,
@@ -84,7 +85,13 @@ pub(crate) enum KafkaOutcome {
 }
 
 impl KafkaCluster {
+    /// For a command, or for reading. Its publishers report to no running connector.
     pub(crate) fn new(config: &ConnectorConfig) -> KafkaCluster {
+        Self::of(&Connector::new(config.clone()))
+    }
+
+    /// For publishing as this connector.
+    pub(crate) fn of(config: &Connector) -> KafkaCluster {
         let commit_limit = Arc::new(Mutex::new(CommitLimit::new(config.kafka.transaction_timeout)));
         KafkaCluster {
             config: config.clone(),

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
 use pillion_client::{AdminError, Client, ConfigResource, ErrorCode, GroupListing};
 
 /// The connector publishes nothing meanwhile, and its open transaction must not time out.

@@ -18,7 +18,7 @@ use crate::publish::PublishError;
 const UNIQUE_ID_BYTES: usize = 16;
 
 pub(super) fn owner(config: &ConnectorConfig) -> Owner {
-    let file = config.kafka.debezium.clone().unwrap_or_default();
+    let file = config.debezium.clone().unwrap_or_default();
     let name = if config.capture.is_enabled() { Some(config.capture.topic_prefix().to_owned()) } else { file.name };
     Owner { name, prefix: file.topic_prefix, database: config.postgres.database().to_owned() }
 }

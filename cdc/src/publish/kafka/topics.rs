@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_client::internal::{known_partitions, partition_of_key, refresh_metadata};
-use pillion_client::{Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset};
+use pillion_client::{
+    Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset, partition_of_key,
+};
 
 use super::creation::create_topic;
 use super::errors::{of_admin, of_client};
@@ -14,7 +15,8 @@ use super::partition_counts::PartitionCounts;
 use super::topic_room::{TopicRoom, partition_limit};
 use super::topic_rules::TopicRules;
 use super::{moved_keys, progress_topic, recreated};
-use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
+use crate::config::{OnPartitionsChanged, TopicCreation, TopicSettings};
+use crate::handle::Connector;
 use crate::publish::PublishError;
 use crate::router::{OutboxEvent, SIZE_LIMITS};
 use crate::status::Status;
@@ -51,12 +53,12 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn new(admin: Admin, config: &ConnectorConfig, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
+    pub(super) fn new(admin: Admin, config: &Connector, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
         Topics {
             admin,
             owner: super::predecessor::owner(config).header(),
             creation: config.topic_creation.clone(),
-            permanent: config.kafka.outbox_retention.map(|_| config.dead_letter_topic.clone()),
+            permanent: config.outbox_retention.map(|_| config.dead_letter_topic.clone()),
             letters: (!config.capture.is_enabled()).then(|| config.dead_letter_topic.clone()),
             rules: BTreeMap::new(),
             partition_counts,
@@ -188,7 +190,7 @@ impl Topics {
         self.counted.get(topic).is_some_and(|counted| {
             self.on_partitions_changed == OnPartitionsChanged::Stop
                 || self.keeps_original_partitions
-                || known_partitions(client, topic) <= Some(*counted)
+                || client.known_partitions(topic) <= Some(*counted)
         })
     }
 
@@ -200,8 +202,8 @@ impl Topics {
         self.status.add_destination(topic);
         let mut now = self.partitions_of(topic).await?;
         // The producer must place the keys by the count that is recorded, or they would move unnoticed later.
-        if known_partitions(client, topic).is_some_and(|known| known < now) {
-            refresh_metadata(client).await.map_err(of_client)?;
+        if client.known_partitions(topic).is_some_and(|known| known < now) {
+            client.refresh_metadata().await.map_err(of_client)?;
         }
         let before = self.partition_counts.lock().count(topic).unwrap_or(now);
         if before < now && self.keeps_original_partitions {

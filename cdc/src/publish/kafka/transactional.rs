@@ -10,7 +10,6 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use pillion_client::internal::send_last;
 use pillion_client::{
     Client, DeliveryHandle, Header, ProduceError, ProducerRecord, Transaction, TransactionOutcome,
     TransactionalProducer, Watch,
@@ -111,7 +110,7 @@ impl Transactions {
             topic: topic.into(),
             key,
             base: None,
-            writes_deltas: cluster.config.kafka.leadership.is_none(),
+            writes_deltas: cluster.config.leadership.is_none(),
             progress,
             other_system,
             commit_time,
@@ -199,7 +198,7 @@ impl Transactions {
         let record = (value, headers[..].into());
         self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));
         let records = self.take_gathered();
-        send_last(self.open().await?, records).await.map_err(of_gathered)?;
+        self.open().await?.send_last(records).await.map_err(of_gathered)?;
         self.base = base;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());

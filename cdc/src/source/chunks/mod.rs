@@ -21,7 +21,7 @@ use super::ReplicationError;
 pub(crate) use crate::capture::snapshot::{Chunk, NO_KEY};
 use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Request, Snapshotter, State};
 use crate::catalog::CapturedTable;
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::status::{StaleState, Staleness, TableSnapshotState};
 use detector::Detector;
@@ -30,7 +30,7 @@ pub(crate) use reader::{Reader, emit_statement};
 
 /// Dropping it ends the reading task and closes its connection.
 pub(crate) struct Snapshots {
-    config: ConnectorConfig,
+    config: Connector,
     snapshotter: Snapshotter,
     detector: Detector,
     client: Option<Client>,
@@ -47,7 +47,7 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// `state` is from the progress record. `is_taken_over`: another connector has snapshotted the current tables.
     pub(crate) fn start(
-        config: &ConnectorConfig,
+        config: &Connector,
         url: &PostgresUrl,
         client: Option<Client>,
         state: Option<&str>,

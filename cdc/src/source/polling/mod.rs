@@ -37,7 +37,8 @@ use tokio::task::JoinHandle;
 use super::stored::TableReader;
 use super::{ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, of_control};
 use crate::catalog::{Candidate, Membership, OutboxTable, Source};
-use crate::config::{ConnectorConfig, SnapshotMode};
+use crate::config::SnapshotMode;
+use crate::handle::Connector;
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl, ServerIdentity, TableName};
 use crate::preflight::{CheckFailure, columns};
 use crate::progress::{Choices, Progress};
@@ -107,14 +108,14 @@ pub(crate) struct PollingSource {
     pub(crate) reader: Arc<Mutex<TableReader>>,
     leadership: Option<Leadership>,
     /// The connector, if it has scheduled events.
-    scheduling: Option<ConnectorConfig>,
+    scheduling: Option<Connector>,
     /// The connector whose columns are checked before each session.
-    checked: Option<ConnectorConfig>,
+    checked: Option<Connector>,
 }
 
 impl Options {
     /// What `config` says of them.
-    pub(crate) fn new(config: &ConnectorConfig) -> Options {
+    pub(crate) fn new(config: &Connector) -> Options {
         let chosen = &config.source_options;
         Options {
             url: config.postgres.clone(),
@@ -136,15 +137,10 @@ impl Options {
 
 impl PollingSource {
     /// The one that `config` describes.
-    pub(crate) fn new(config: &ConnectorConfig) -> PollingSource {
+    pub(crate) fn new(config: &Connector) -> PollingSource {
         let source = PollingSource::with(&config.slot, Options::new(config), config.auto_init);
-        let scheduling = config.kafka.schedule.table.is_some().then(|| config.clone());
-        PollingSource {
-            leadership: config.kafka.leadership.clone(),
-            scheduling,
-            checked: Some(config.clone()),
-            ..source
-        }
+        let scheduling = config.schedule.table.is_some().then(|| config.clone());
+        PollingSource { leadership: config.leadership.clone(), scheduling, checked: Some(config.clone()), ..source }
     }
 
     fn with(name: &str, options: Options, auto_init: bool) -> PollingSource {

@@ -24,7 +24,7 @@ use crate::postgres::{Control, ControlError};
 use crate::source::stored::{TableError, TableReader};
 use crate::source::switch::{SWITCHED, SwitchWatch};
 use crate::source::{ReplicationError, ReplicationEvent, of_control};
-use crate::status::{Obstacle, flow};
+use crate::status::Obstacle;
 
 /// Times that reading took to wait before the next look.
 const REST: u32 = 3;
@@ -165,7 +165,7 @@ impl Poller {
                 status.source().end_poll();
             }
             if switch_checked.elapsed() >= SWITCH_INTERVAL {
-                let is_drained = !self.has_said && !flow(&status).has_unpublished;
+                let is_drained = !self.has_said && !status.flow().has_unpublished;
                 if switch.check(&self.control, &self.options.url, &status, is_drained).await? {
                     return Err(Stopped::Error(ReplicationError::Lost(SWITCHED.into())));
                 }

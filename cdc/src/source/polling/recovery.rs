@@ -7,6 +7,7 @@ use super::poller::{Poller, Stopped, of_stopped};
 use super::window::{Seen, Window, WindowError};
 use super::{BUSY_INTERVAL, Options, check_resume};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, Lsn, ServerIdentity};
 use crate::progress::Progress;
 use crate::progress::anchor::Sample;
@@ -25,7 +26,7 @@ pub(crate) struct NewWindow {
 
 impl NewWindow {
     pub(crate) async fn open(
-        config: &ConnectorConfig,
+        config: &Connector,
         server: &ServerIdentity,
         stored: Option<&Progress>,
     ) -> Result<Self, ReplicationError> {
@@ -78,7 +79,7 @@ pub(crate) async fn while_locked<T>(
 
 /// Whether a poller would start without a flag. `stored` may be the progress of a database that this one has replaced.
 pub(crate) async fn can_resume(
-    config: &ConnectorConfig,
+    config: &Connector,
     server: &ServerIdentity,
     stored: Option<&Progress>,
 ) -> Result<bool, ReplicationError> {

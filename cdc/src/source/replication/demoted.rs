@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::LOG_TARGET;
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, PostgresUrl, Target};
 use crate::preflight;
 use crate::source::{ReplicationError, of_control};
@@ -34,7 +35,7 @@ pub(super) async fn refuse(
 }
 
 /// Drops the leftovers on the URL's other hosts, where they block the synchronization that the next failover needs.
-pub(super) async fn drop_stale_slots(config: Arc<ConnectorConfig>) {
+pub(super) async fn drop_stale_slots(config: Arc<Connector>) {
     let (hosts, mut interval) = (config.postgres.each_host(), INTERVAL_MIN);
     if hosts.len() == 1 {
         return;
@@ -51,7 +52,7 @@ pub(super) async fn drop_stale_slots(config: Arc<ConnectorConfig>) {
 }
 
 /// Drops it only while the connector streams from a later position of the same database system.
-async fn drop_stale_slot(config: &ConnectorConfig, host: &PostgresUrl) -> Result<(), ControlError> {
+async fn drop_stale_slot(config: &Connector, host: &PostgresUrl) -> Result<(), ControlError> {
     let Some(session) = config.status.stream().session() else { return Ok(()) };
     let is_own = (session.url.host(), session.url.port()) == (host.host(), host.port());
     if is_own || session.server.timeline == 1 || config.status.attempt_state() != State::Streaming {

@@ -21,6 +21,7 @@ use super::stored::widen;
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
 use crate::catalog::{Catalog, Selection, Tracker};
 use crate::config::{ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::quoting::array;
 use crate::postgres::server::{connect, identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
@@ -43,7 +44,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 /// One database's slot and publication.
 #[derive(Clone)]
 pub(crate) struct PostgresSource {
-    pub(crate) config: Arc<ConnectorConfig>,
+    pub(crate) config: Arc<Connector>,
     /// Whether a session has been opened. From then on nothing is created: a slot that goes missing has taken rows with
     /// it, and a new one would hide that.
     has_opened: bool,
@@ -66,7 +67,7 @@ impl ReplicationSource for PostgresSource {
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, PostgresSession), ReplicationError> {
         let control = self.prepare(true).await?;
-        if let Some(leadership) = &self.config.kafka.leadership {
+        if let Some(leadership) = &self.config.leadership {
             leadership.evict_predecessors(control.client()).await;
         }
         let Started { identity, stream, walsender_pid, has_message_lock } = match self.start(&control, resume).await {
@@ -115,7 +116,7 @@ impl ReplicationSource for PostgresSource {
                 _ = preflight::until_slot_is_free(&control, &self.config.slot) => {}
                 _ = stall::follow_holder(&control, &self.config) => {}
                 _ = Box::pin(standby::watch_holder(&control, &self.config)) => {}
-                never = keep_evicting(&control, self.config.kafka.leadership.as_ref()) => match never {},
+                never = keep_evicting(&control, self.config.leadership.as_ref()) => match never {},
             }
             self.config.status.source().set_other_consumer(None);
         }
@@ -123,7 +124,7 @@ impl ReplicationSource for PostgresSource {
 }
 
 impl PostgresSource {
-    pub(crate) fn new(config: &ConnectorConfig) -> PostgresSource {
+    pub(crate) fn new(config: &Connector) -> PostgresSource {
         let tracker = Mutex::new(Tracker::new(&config.tables));
         let (list, captured) = watch::channel(Selection::default());
         let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
@@ -191,7 +192,7 @@ impl PostgresSource {
     /// `pillion dev` restarts its connectors by itself.
     async fn awaits_dropped_table(&self) -> bool {
         self.config.autocreate().is_none()
-            && !self.config.kafka.tolerates_missing_columns
+            && !self.config.tolerates_missing_columns
             && self.config.status.snapshot().sessions > 0
             && self.shared.tracker.lock().await.has_seen_published()
     }
@@ -232,9 +233,10 @@ impl PostgresSource {
 
     /// Accepts a gap if `auto.init` is about to recreate the slot and no progress record would show that.
     async fn note_lost_slot(&self, control: &Control, may_create: bool) -> Result<bool, ControlError> {
-        let ConnectorConfig { slot, status, delivery, kafka, auto_init, .. } = &*self.config;
+        let Connector { config, status, .. } = &*self.config;
+        let ConnectorConfig { slot, delivery, auto_init, .. } = config;
         // `pillion dev` republishes the rows by itself.
-        if *delivery != Delivery::AtLeastOnce || kafka.tolerates_missing_columns {
+        if *delivery != Delivery::AtLeastOnce || config.tolerates_missing_columns {
             return Ok(false);
         }
         let is_lost =
@@ -281,7 +283,7 @@ impl PostgresSource {
     }
 
     async fn start(&mut self, control: &Control, resume: Option<&Resume>) -> Result<Started, ReplicationError> {
-        let ConnectorConfig { slot, publication, row_bytes_max, .. } = &*self.config;
+        let ConnectorConfig { slot, publication, row_bytes_max, .. } = &self.config.config;
         let charset = match &self.charset {
             Some(charset) => Arc::clone(charset),
             None => Arc::new(Charset::load(control.client()).await.map_err(of_control)?),
@@ -290,7 +292,7 @@ impl PostgresSource {
         let mut walsender = in_time(Walsender::connect(control.url(), slot)).await?;
         let lock = self.config.published_message_prefix().map(message_lock);
         let lock = lock.map_or_else(|| "true".to_owned(), |key| format!("pg_try_advisory_lock({key})"));
-        let epoch = self.config.kafka.leadership.as_ref().map_or_else(|| "true".to_owned(), Leadership::session_lock);
+        let epoch = self.config.leadership.as_ref().map_or_else(|| "true".to_owned(), Leadership::session_lock);
         let query = format!("SELECT pg_backend_pid(), pg_is_in_recovery(), {lock}, {epoch}");
         let state = in_time(walsender.command(&query)).await?;
         let is_true = |index: usize| state.get(index).is_some_and(|value| value == "t");
@@ -317,9 +319,9 @@ impl PostgresSource {
     /// Whether the slot precedes the publication, but none of the changes in between can belong to the connector's tables.
     /// That happens when a script creates the slot, and a later migration creates the tables with their publication.
     async fn may_skip_early_changes(&self, control: &Control) -> Result<bool, ControlError> {
-        let ConnectorConfig { slot, publication, tables, kafka, .. } = &*self.config;
+        let ConnectorConfig { slot, publication, tables, .. } = &self.config.config;
         // `pillion dev` republishes the rows by itself.
-        if kafka.tolerates_missing_columns {
+        if self.config.tolerates_missing_columns {
             return Ok(true);
         }
         let query = "select from pg_publication p, pg_replication_slots s

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::catalog::{Catalog, Member};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::{array, literal};
 use crate::postgres::{Control, ControlError, ask};
@@ -26,9 +27,9 @@ pub(crate) async fn sample(control: &Control) -> Result<Sample, ControlError> {
 }
 
 /// Records a gap if a table has joined the publication since the horizon, and has rows that were written in between.
-pub(super) async fn check_joined_tables(control: &Control, config: &ConnectorConfig, catalog: &Catalog, now: Sample) {
+pub(super) async fn check_joined_tables(control: &Control, config: &Connector, catalog: &Catalog, now: Sample) {
     // `pillion dev` republishes such rows by itself.
-    if config.kafka.tolerates_missing_columns {
+    if config.tolerates_missing_columns {
         return;
     }
     let (status, next) = (&config.status, now.next_xid);
@@ -65,8 +66,8 @@ pub(crate) async fn obstacle(control: &Control, catalog: &Catalog) -> Result<Opt
 }
 
 /// Takes the slot's recovery lock until the connection ends. A later leader of a replica set can end that connection.
-pub(crate) async fn try_lock(control: &Control, config: &ConnectorConfig) -> Result<bool, ControlError> {
-    let epoch = config.kafka.leadership.as_ref().map_or("true".to_owned(), |it| it.session_lock());
+pub(crate) async fn try_lock(control: &Control, config: &Connector) -> Result<bool, ControlError> {
+    let epoch = config.leadership.as_ref().map_or("true".to_owned(), |it| it.session_lock());
     let query = format!("select pg_try_advisory_lock({}), {epoch}", key(config));
     control.client().batch_execute("SET idle_session_timeout = 0").await?;
     // A failed connector holds it for a moment at each retry.
@@ -80,10 +81,10 @@ pub(crate) async fn try_lock(control: &Control, config: &ConnectorConfig) -> Res
 }
 
 /// Whether another process is recovering, whose producer must not be fenced.
-pub(super) async fn is_locked(control: &Control, config: &ConnectorConfig) -> Result<bool, ControlError> {
+pub(super) async fn is_locked(control: &Control, config: &Connector) -> Result<bool, ControlError> {
     let query = format!("select not pg_try_advisory_xact_lock_shared({})", key(config));
     let is_locked = control.client().query_one(&query, &[]).await?.try_get(0)?;
-    if is_locked && let Some(leadership) = &config.kafka.leadership {
+    if is_locked && let Some(leadership) = &config.leadership {
         leadership.evict_predecessors(control.client()).await;
     }
     Ok(is_locked)

@@ -11,6 +11,7 @@ use tokio_postgres::error::SqlState;
 use super::LOG_TARGET;
 use crate::catalog::{OutboxTable, PublishedTable, other_publications};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::profile::REPUBLISH_TABLE;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Client, Control, ControlError};
@@ -60,7 +61,7 @@ pub(super) enum Outcome {
 /// Whether the settings allow it. `former` is the table of the same name that this process has seen in the publication.
 fn is_allowed(config: &ConnectorConfig, former: Option<PublishedTable>) -> bool {
     // `pillion dev` has a trigger for this.
-    if config.kafka.tolerates_missing_columns || !config.autocreate().is_none_or(Autocreate::adds_tables) {
+    if config.tolerates_missing_columns || !config.autocreate().is_none_or(Autocreate::adds_tables) {
         return false;
     }
     match former {
@@ -73,7 +74,7 @@ fn is_allowed(config: &ConnectorConfig, former: Option<PublishedTable>) -> bool 
 /// Adds `table` to the publication together with its rows, if it has replaced the outbox.
 pub(super) async fn publish(
     control: &Control,
-    config: &ConnectorConfig,
+    config: &Connector,
     table: &OutboxTable,
     former: Option<PublishedTable>,
 ) -> Result<Outcome, ReplicationError> {
@@ -108,7 +109,7 @@ fn is_conflict(error: &ControlError) -> bool {
 
 async fn last_published_id(
     control: &Control,
-    config: &ConnectorConfig,
+    config: &Connector,
     table: &OutboxTable,
 ) -> Result<Option<String>, ReplicationError> {
     let name = table.name().to_string();

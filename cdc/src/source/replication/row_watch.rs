@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::LOG_TARGET;
 use crate::catalog::Catalog;
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::profile::MONITOR;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, ask};
@@ -29,7 +29,7 @@ const PAUSE_FACTOR: u32 = 20;
 const SAMPLE_ROWS_MAX: usize = 256;
 
 pub(super) struct RowWatch {
-    config: Arc<ConnectorConfig>,
+    config: Arc<Connector>,
     /// The SQL name of the outbox table, by the name of each of its members.
     tables: BTreeMap<String, String>,
     sample: Vec<PublishedRow>,
@@ -43,7 +43,7 @@ pub(super) struct RowWatch {
 }
 
 impl RowWatch {
-    pub(super) fn new(config: &Arc<ConnectorConfig>) -> Self {
+    pub(super) fn new(config: &Arc<Connector>) -> Self {
         // A failover may have lost the rows of the previous session.
         config.status.table_restore().take_rows();
         let now = Instant::now();
@@ -127,7 +127,7 @@ impl RowWatch {
 
     async fn lacks_row(&mut self, control: &Control, new: &[PublishedRow]) -> Result<bool, ControlError> {
         // Pruning deletes no row within its retention after the publication.
-        let age_max = self.config.kafka.outbox_retention.map_or(Duration::MAX, |retention| retention / 2);
+        let age_max = self.config.outbox_retention.map_or(Duration::MAX, |retention| retention / 2);
         let is_young = |row: &PublishedRow| row.published.elapsed().unwrap_or_default() < age_max;
         self.sample.retain(is_young);
         if new.is_empty() && self.sample.is_empty() {

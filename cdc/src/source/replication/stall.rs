@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError};
 use crate::preflight;
 use crate::status::{Obstacle, Status};
@@ -33,7 +33,7 @@ pub(super) async fn explain(control: &Control, status: &Status, walsender_pid: i
 }
 
 /// Follows the progress of the client that holds the slot, which may be frozen or not be a connector at all.
-pub(super) async fn follow_holder(control: &Control, config: &ConnectorConfig) -> Result<Infallible, ControlError> {
+pub(super) async fn follow_holder(control: &Control, config: &Connector) -> Result<Infallible, ControlError> {
     loop {
         if let Some(slot) = preflight::slot_state(control, &config.slot).await? {
             let server = control.server_lsn().await?;

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::config::{ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight;
 use crate::progress::SourceName;
@@ -12,7 +13,7 @@ use crate::publish::inspection;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Records in the status whether the slot's changes go elsewhere.
-pub(super) async fn watch_holder(control: &Control, config: &ConnectorConfig) -> Result<Infallible, ControlError> {
+pub(super) async fn watch_holder(control: &Control, config: &Connector) -> Result<Infallible, ControlError> {
     let first = confirmed(control, config).await?;
     let mut previous = first;
     let mut verified = first;

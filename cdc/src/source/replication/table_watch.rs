@@ -14,6 +14,7 @@ use tokio_postgres::error::SqlState;
 use super::LOG_TARGET;
 use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, Selector, TableSet, TableTracker, is_named};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
+use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::captured::{self, Problem, Scope};
 use crate::preflight::{CheckFailure, slot_state};
@@ -67,7 +68,7 @@ impl TableWatch {
     pub(super) async fn prepare(
         &mut self,
         control: &Control,
-        config: &ConnectorConfig,
+        config: &Connector,
         is_primary: bool,
     ) -> Result<Option<CheckFailure>, ReplicationError> {
         let client = control.client();
@@ -109,7 +110,7 @@ impl TableWatch {
     /// Creates the publication and the slot, and publishes the named tables. Other tables are added by
     /// [`review`](Self::review), where a failure leaves only that table out. Changes nothing if a table is refused, or if
     /// that could hide changes which the slot has missed.
-    async fn auto_init(&mut self, control: &Control, config: &ConnectorConfig) -> Result<(), ReplicationError> {
+    async fn auto_init(&mut self, control: &Control, config: &Connector) -> Result<(), ReplicationError> {
         let tables = self.tracker.reload(control.client()).await.map_err(of_control)?;
         let slot = captured::slot(control.client(), &config.slot).await.map_err(of_control)?;
         let mut chosen = Vec::new();
@@ -143,7 +144,7 @@ impl TableWatch {
     pub(super) async fn check(
         &mut self,
         control: &Control,
-        config: &ConnectorConfig,
+        config: &Connector,
     ) -> Result<Option<String>, ControlError> {
         if !self.is_unchecked && !self.has_pending && !self.tracker.is_stale(control.client()).await? {
             return Ok(None);
@@ -155,7 +156,7 @@ impl TableWatch {
     pub(super) async fn look_up(
         &mut self,
         control: &Control,
-        config: &ConnectorConfig,
+        config: &Connector,
         relation: &RelationQuery,
     ) -> Result<Result<Lookup, String>, ControlError> {
         if (self.tracker.is_stale_for(control.client(), relation).await? || self.is_unchecked)
@@ -181,7 +182,7 @@ impl TableWatch {
     async fn review(
         &mut self,
         control: &Control,
-        config: &ConnectorConfig,
+        config: &Connector,
         time_max: Duration,
     ) -> Result<Vec<String>, ControlError> {
         let mut problems = self.reload(control, config).await?;
@@ -266,7 +267,7 @@ impl TableWatch {
     ) -> Result<bool, ControlError> {
         let (publication, mut has_added) = (&config.publication, false);
         let unpublished = problems.iter().filter(|problem| problem.is_fixed_by_setup()).filter_map(Problem::left_out);
-        let outboxes = Selector::new(config.kafka.shared_outboxes.as_deref().unwrap_or_default());
+        let outboxes = Selector::new(config.deployment.shared_outboxes.as_deref().unwrap_or_default());
         for table in unpublished.filter_map(|oid| self.tracker.tables().table(oid)) {
             // An outbox's own connector adds it, together with its first rows.
             if outboxes.matches(table.name()) || !(self.adds_matches || is_named(&config.tables, table.name())) {
@@ -299,7 +300,7 @@ impl TableWatch {
 /// Whether the connector sets its database up. A Debezium file asks for that only at the first start: a later new slot
 /// would hide the loss of the earlier one.
 async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool, ControlError> {
-    if config.auto_init || config.kafka.table_autocreate.is_none() {
+    if config.auto_init || config.table_autocreate.is_none() {
         return Ok(config.auto_init);
     }
     Ok(config.delivery == Delivery::ExactlyOnce
@@ -308,10 +309,10 @@ async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool,
         && !has_published(config).await)
 }
 
-fn may_add_tables(config: &ConnectorConfig, tables: &TableSet) -> bool {
+fn may_add_tables(config: &Connector, tables: &TableSet) -> bool {
     // Adding a table at a takeover would hide that the publication lacks its waiting changes.
     let is_taking_over = config.takes_slot_over() && config.status.snapshot().sessions == 0;
-    match config.kafka.table_autocreate {
+    match config.table_autocreate {
         // In this mode, Debezium also extends a publication that it has not created.
         Some(Autocreate::Filtered) if !is_taking_over => true,
         Some(Autocreate::AllTables) if !is_taking_over => setup::may_extend(tables),

@@ -20,14 +20,14 @@ use super::LOG_TARGET;
 use super::row_watch::RowWatch;
 use super::table_watch::TableWatch;
 use crate::catalog::{Candidate, Catalog, Lookup, Membership, RelationQuery, Selection, Tracker};
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{self, CheckFailure};
 use crate::source::ReplicationError;
 use crate::source::switch::{SWITCHED, SwitchWatch};
-use crate::status::{Flow, flow};
+use crate::status::Flow;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,7 +143,7 @@ impl Watchdog {
 /// The checks of one session.
 pub(super) struct Monitor {
     control: Control,
-    config: Arc<ConnectorConfig>,
+    config: Arc<Connector>,
     shared: Arc<SourceState>,
     stream: StreamControl,
     walsender_pid: i32,
@@ -158,7 +158,7 @@ pub(super) struct Monitor {
 impl Monitor {
     pub(super) fn new(
         control: Control,
-        config: &Arc<ConnectorConfig>,
+        config: &Arc<Connector>,
         shared: Arc<SourceState>,
         stream: StreamControl,
         walsender_pid: i32,
@@ -263,7 +263,7 @@ impl Monitor {
             )));
         };
         // This precedes the new sample, so it concerns the WAL up to the previous check.
-        let Flow { has_unreceived, has_unpublished, .. } = flow(status);
+        let Flow { has_unreceived, has_unpublished, .. } = status.flow();
         let is_drained = !has_unreceived && !has_unpublished;
         if self.switch.check(&self.control, &self.config.postgres, status, is_drained).await? {
             return Ok(Some(SWITCHED.to_owned()));

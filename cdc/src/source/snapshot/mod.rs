@@ -34,7 +34,7 @@ use super::polling::{Delivery, EVENTS_MAX, Options, Said};
 use super::replication::{PostgresSession, PostgresSource};
 use super::{ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, of_control};
 use crate::catalog::{Candidate, Membership};
-use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::server::connect;
 use crate::postgres::walsender::Walsender;
 use crate::postgres::{Control, Lsn, ServerIdentity, SlotPosition};
@@ -121,7 +121,7 @@ impl ReplicationSource for SnapshotSource {
 }
 
 impl SnapshotSource {
-    pub(crate) fn new(config: &ConnectorConfig) -> SnapshotSource {
+    pub(crate) fn new(config: &Connector) -> SnapshotSource {
         SnapshotSource { slot: PostgresSource::new(config), service: Default::default(), options: Options::new(config) }
     }
 

@@ -1,6 +1,7 @@
 //! Locks, privileges, renames and unusual columns neither hold up other events nor go unreported.
 
-use pillion_cdc::internal::{inspect_schedule, schedule_statements};
+use pillion_cdc::schedule::inspect_schedule;
+use pillion_cdc::setup::scheduled::schedule_statements;
 
 use super::*;
 

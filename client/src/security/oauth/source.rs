@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use pillion_trace_context::http_client;
-use pillion_trace_context::internal::TlsFailure;
+use pillion_trace_context::{TlsFailure, http_client};
 use serde_json::Value;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};

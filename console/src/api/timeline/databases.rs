@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use pillion_cdc::internal::lookup::{Row, Term, outbox_rows, scheduled_rows};
-use pillion_cdc::internal::subscription::received;
-use pillion_client::internal::topic_operations;
+use pillion_cdc::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
+use pillion_cdc::subscription::received;
 use pillion_client::{AclOperation, Client, TopicListing};
 use pillion_trace_context::redact;
 use tokio::time::{Instant, timeout_at};
@@ -55,7 +54,7 @@ pub(super) async fn mark_unverified(client: &Client, timeline: &mut Timeline) {
     let rows = timeline.events.iter().filter(|event| event.kind == "outbox");
     let deadline = Instant::now() + STEP_TIME_MAX;
     for topic in rows.filter_map(|event| event.topic.clone()).collect::<BTreeSet<_>>() {
-        if let Ok(Ok(allowed)) = timeout_at(deadline, topic_operations(&client.admin(), &topic)).await
+        if let Ok(Ok(allowed)) = timeout_at(deadline, client.admin().topic_operations(&topic)).await
             && allowed.is_none_or(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
         {
             continue;

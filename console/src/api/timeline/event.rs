@@ -1,7 +1,7 @@
 //! An entry of a timeline, and its progress in each group and subscription.
 
-use pillion_cdc::internal::letters::LetterId;
-use pillion_cdc::internal::subscription::Sought;
+use pillion_cdc::admin::letters::LetterId;
+use pillion_cdc::subscription::Sought;
 use pillion_client::batches::RecordSummary;
 use serde::Serialize;
 

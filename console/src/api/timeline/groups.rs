@@ -1,6 +1,6 @@
 //! Compares each group's offsets with a timeline's records.
 
-use pillion_client::internal::lag::{PartitionLag, stored_offsets};
+use pillion_client::lag::{PartitionLag, stored_offsets};
 use pillion_client::{Admin, AdminError, Client, GroupListing};
 
 use super::{Consumer, Timeline};

@@ -16,11 +16,10 @@ use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
-use pillion_broker::internal::DeniedTopics;
-use pillion_cdc::internal::letters::States;
-use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_cdc::{ConnectorConfig, SourceName};
-use pillion_client::internal::is_restricted;
+use pillion_broker::DeniedTopics;
+use pillion_cdc::admin::letters::States;
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_cdc::{Connector, SourceName};
 use pillion_client::{AdminError, Client};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -53,7 +52,7 @@ pub struct Lookup {
     /// The most records to return.
     pub limit: usize,
     /// The connectors with their names, for their schema registries and databases.
-    pub connectors: Vec<(String, Arc<ConnectorConfig>)>,
+    pub connectors: Vec<(String, Arc<Connector>)>,
     /// Whether the user may see the connectors' names.
     pub names_senders: bool,
     /// The subscriptions, for their databases.
@@ -101,7 +100,7 @@ pub(super) async fn show(
         topics: Vec::new(),
         search_time: CONSOLE_SEARCH_TIME,
         limit: CONSOLE_EVENTS_MAX,
-        connectors: api.watched.connectors().into_iter().map(|one| (one.name, one.config)).collect(),
+        connectors: api.watched.connectors().into_iter().map(|one| (one.name, one.handle)).collect(),
         names_senders: api.watched.permits(Role::Monitor),
         subscriptions: api.watched.subscriptions().into_iter().map(|one| one.config).collect(),
         denied: api.watched.viewer().denied(),
@@ -162,7 +161,7 @@ impl Lookup {
                 timeline.note("Some senders were not identified in time.");
             }
         }
-        if is_restricted(&client.admin()).await {
+        if client.admin().is_restricted().await {
             timeline.note("Only the topics and groups that the ACLs let you see were searched.");
         }
         if timeline.omitted > 0 {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use pillion_cdc::internal::authorship::own_producer_ids;
-use pillion_cdc::internal::lookup::{Row, Term, outbox_rows};
+use pillion_cdc::admin::lookup::{Row, Term, outbox_rows};
+use pillion_cdc::publish::authorship::own_producer_ids;
 use pillion_client::{Client, TopicListing};
 
 use super::{Event, Lookup};

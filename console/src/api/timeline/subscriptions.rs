@@ -1,6 +1,6 @@
 //! Derives each event's state and outcome in one subscription from its tables.
 
-use pillion_cdc::internal::subscription::{Received, WaitingEvent};
+use pillion_cdc::subscription::{Received, WaitingEvent};
 use pillion_client::TopicListing;
 
 use super::databases::event;

@@ -8,7 +8,7 @@
 //! Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent
 //! span's id.
 
-pub mod internal;
+pub mod consuming;
 
 use anyhow::{Context as _, Result, bail};
 use opentelemetry::trace::{SpanContext, TraceContextExt as _, TracerProvider as _};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use pillion_cdc::KafkaOptions;
-use pillion_cdc::internal::letters;
+use pillion_cdc::admin::letters;
 use pillion_client::AclOperation::{
     All, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     TwoPhaseCommit, Write,
@@ -227,7 +227,7 @@ impl ConnectorNames {
             // An entry in this topic can name any connector's records, so a user who is confined to one server only reads it.
             let operations: &[_] =
                 if self.system_id.is_some() { &[Read] } else { &[Read, Write, Create, DescribeConfigs] };
-            entries.push((literal(pillion_cdc::internal::UNDONE_TOPIC.to_owned()), operations));
+            entries.push((literal(pillion_cdc::undone::TOPIC.to_owned()), operations));
         }
         Ok(entries)
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_cdc::outbox::Probe;
+use pillion_cdc::admin::probe::Probe;
 use pillion_client::{Assignment, Client, ConsumerConfig, IsolationLevel, NewTopic, Offset};
 
 use super::figures::Figures;

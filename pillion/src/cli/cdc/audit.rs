@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pillion_cdc::internal::{Keys, TableAudit, audit_tables, request_resync, until_resynchronized};
+use pillion_cdc::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
+use pillion_cdc::admin::snapshot::request_resync;
 use pillion_cdc::{ConnectorConfig, TableName};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::Result;
 use clap::Args;
 use pillion_cdc::TableName;
-use pillion_cdc::internal::request_resync;
+use pillion_cdc::admin::snapshot::request_resync;
 use serde_json::json;
 
 use super::snapshot::table_connector;

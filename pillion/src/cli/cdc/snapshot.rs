@@ -4,7 +4,8 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::{ConnectorConfig, SnapshotRequest, SnapshotRequested, TableName, request_snapshot};
+use pillion_cdc::admin::snapshot::{SnapshotRequest, SnapshotRequested, request_snapshot};
+use pillion_cdc::{ConnectorConfig, TableName};
 use serde_json::json;
 
 use crate::cli::connectors::{ConnectorsFlags, check_database, listed, print_warnings};

@@ -19,8 +19,8 @@ pub(super) fn find(
     };
     let Some(listener) = broker.listeners.iter().find(is_used) else { return Vec::new() };
     let mut conflicts = Vec::new();
-    for (group, configs) in pillion_cdc::internal::topic_configs(&connector.topic_creation) {
-        if let Some(error) = pillion_broker::internal::topic_config_error(broker, configs) {
+    for (group, configs) in connector.topic_creation.topic_configs() {
+        if let Some(error) = pillion_broker::topic_config_error(broker, configs) {
             conflicts.push(format!("topic.creation.{group}: {error}. Correct or remove that setting"));
         }
     }

@@ -1,7 +1,7 @@
 //! docs/configuration.md, written from `page.md` and the tables of settings.
 
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::subscription::subscription_settings;
+use pillion_cdc::subscription::subscription_settings;
 use pillion_settings::Description;
 
 use crate::config;

@@ -32,17 +32,16 @@ pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
     let _collecting = tracing::subscriber::set_default(tracing_subscriber::registry().with(logged.clone()));
     let all = Configuration::read(layers, Parts { broker: true, connector: true }).map_err(|error| error.problems)?;
     let has_login = sidecar::has_login(&all).map_err(|error| vec![error.to_string()])?;
-    pillion_console::internal::log_start_warnings(&all.console, has_login);
+    pillion_console::log_start_warnings(&all.console, has_login);
     if let Some(broker) = &all.broker {
         check_connectors(&all, broker)?;
-        pillion_broker::internal::log_start_warnings(broker);
+        pillion_broker::log_start_warnings(broker);
         if let Some(pillion_backup::Destination::Directory(path)) = &all.backup.destination {
             backups::warn_if_on_one_disk([path.clone(), broker.data_directory.clone()]);
         }
     }
     let urls = all.connectors.iter().map(|it| &it.config.postgres).chain(&all.arbiter);
-    urls.chain(all.subscriptions.iter().map(|it| &it.config.postgres))
-        .for_each(pillion_cdc::internal::log_url_warnings);
+    urls.chain(all.subscriptions.iter().map(|it| &it.config.postgres)).for_each(pillion_cdc::log_url_warnings);
     Ok([all.warnings, logged.0.lock().clone()].concat())
 }
 
@@ -51,7 +50,7 @@ pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
 fn check_connectors(all: &Configuration, broker: &pillion_broker::BrokerConfig) -> Result<(), Vec<String>> {
     let mut problems = Vec::new();
     for connector in &all.connectors {
-        let mut failures = pillion_cdc::internal::foreseen_failures(&connector.config);
+        let mut failures = pillion_cdc::admin::offline::foreseen_failures(&connector.config);
         for conflict in super::conflicts::find(connector, broker) {
             failures.push(format!("{conflict}. If it publishes to another cluster, name that with --bootstrap"));
         }

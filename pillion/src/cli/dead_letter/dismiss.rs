@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::internal::letters::{LetterState, Resolver};
+use pillion_cdc::admin::letters::{LetterState, Resolver};
 use serde_json::json;
 
 use super::found::{Found, held_bytes_max, read};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, LetterState, States};
-use pillion_cdc::outbox::DeadLetter;
+use pillion_cdc::admin::dead_letter::DeadLetter;
+use pillion_cdc::admin::letters::{Letter, LetterError, LetterId, LetterState, States};
 use pillion_client::{Assignment, Client, ConsumedRecord, IsolationLevel, Offset};
 
 use crate::cli::consume::{budget_share, consumer_config, consumer_limits, skip_expired, with_advice};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::internal::letters::Owner;
+use pillion_cdc::admin::letters::Owner;
 use pillion_client::Client;
 
 use super::DEFAULT_TOPIC;

@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::letters::{Correction, Letter, LetterError, LetterState, Outcome, Resolver};
+use pillion_cdc::admin::letters::{Correction, Letter, LetterError, LetterState, Outcome, Resolver};
 use pillion_trace_context::causes;
 use serde_json::json;
 

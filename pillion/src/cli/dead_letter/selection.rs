@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::letters::slot_of;
-use pillion_cdc::{ConnectorConfig, outbox};
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::admin::dead_letter;
+use pillion_cdc::admin::letters::slot_of;
 use pillion_client::Client;
 
 use super::DEFAULT_TOPIC;
@@ -68,7 +69,7 @@ impl SelectionFlags {
         let slots: BTreeSet<_> = connectors.iter().map(|config| &config.slot).collect();
         if self.all || slots.len() < connectors.len() {
             for config in connectors {
-                sources.push(outbox::letters_source(config).await?);
+                sources.push(dead_letter::letters_source(config).await?);
             }
         }
         Ok(Selection { client, topic, groups, sources })

@@ -1,8 +1,10 @@
 //! Restarts a connector of `pillion dev` after a reset.
 
 use anyhow::Result;
-use pillion_cdc::checks::{self, Check, Verdict};
-use pillion_cdc::{ConnectorConfig, SnapshotMode, SourceMode, State};
+use pillion_cdc::admin::doctor;
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::preflight::Check;
+use pillion_cdc::{ConnectorConfig, SnapshotMode, SourceMode, State, Status};
 
 use super::database::Database;
 use crate::config::Connector;
@@ -14,6 +16,7 @@ pub(super) struct DevConnector {
     pub(super) is_waiting: bool,
     /// The settings for its next restart.
     pub(super) config: ConnectorConfig,
+    pub(super) status: Status,
     /// The schema's version and the number of failures at the last check.
     checked: (i64, u64),
     /// The schema's version and the error at the last restart, which is not repeated for them.
@@ -23,12 +26,19 @@ pub(super) struct DevConnector {
 impl DevConnector {
     pub(super) fn new(connector: &Connector) -> Self {
         let (name, config) = (Name::of_connector(connector), connector.config.clone());
-        Self { name, is_waiting: false, config, checked: (0, 0), restarted: (0, String::new()) }
+        Self {
+            name,
+            is_waiting: false,
+            config,
+            status: connector.status.clone(),
+            checked: (0, 0),
+            restarted: (0, String::new()),
+        }
     }
 
     /// Whether it has created its tables and slot, or cannot.
     pub(super) fn has_started(&self) -> bool {
-        let now = self.config.status.snapshot();
+        let now = self.status.snapshot();
         self.is_waiting || now.state == State::Streaming || now.last_error.is_some()
     }
 
@@ -55,7 +65,7 @@ impl DevConnector {
         if std::mem::take(&mut self.is_waiting) {
             parts.named(std::slice::from_ref(&self.name)).for_each(Part::start);
         }
-        let (mut config, status) = (self.config.clone(), self.config.status.clone());
+        let (mut config, status) = (self.config.clone(), self.status.clone());
         let Some((pause, part)) = status.pause().zip(parts.named(std::slice::from_ref(&self.name)).next()) else {
             return;
         };
@@ -65,7 +75,7 @@ impl DevConnector {
         }
         // A missing outbox may be one that a migration is about to create.
         config.auto_init = status.snapshot().sessions == 0 || config.capture.is_enabled();
-        let findings = if config.capture.is_enabled() { Vec::new() } else { checks::examine_database(&config).await };
+        let findings = if config.capture.is_enabled() { Vec::new() } else { doctor::examine_database(&config).await };
         let mut failed = findings.iter().filter(|finding| finding.verdict == Verdict::Failed);
         if failed.any(|finding| matches!(finding.check, Check::Columns | Check::Publication)) {
             return;
@@ -73,8 +83,9 @@ impl DevConnector {
         config.accept_timeline |= config.source_options.mode == SourceMode::Polling;
         tracing::warn!(slot = config.slot, "the connector is restarted after the change of the schema");
         if let Work::Connector(running) = &mut part.work {
-            let ConnectorConfig { bootstrap_servers, security, .. } = running.config.clone();
-            running.config = ConnectorConfig { bootstrap_servers, security, ..config };
+            config.bootstrap_servers.clone_from(&running.config.bootstrap_servers);
+            config.security.clone_from(&running.config.security);
+            running.config = config;
         }
         part.restart().await;
         self.restarted = cause;

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use pillion_cdc::internal::ownership::is_managed_schema;
-use pillion_cdc::internal::{former_connector, schedule_table, tolerate_migrations};
-use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName};
+use pillion_cdc::setup::service::is_managed_schema;
+use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName, former_connector};
 
 use super::connector::DevConnector;
 use super::database::{Database, TableState};
@@ -98,7 +97,7 @@ impl Plan {
         let subscriptions =
             Vec::from_iter(subscriptions.iter().map(|it| &it.config).filter(|it| is_here(&it.postgres)));
         let mut helpers = Vec::from_iter(subscriptions.iter().map(|it| it.table.clone()));
-        helpers.extend(connectors.iter().filter_map(|it| schedule_table(&it.config)).cloned());
+        helpers.extend(connectors.iter().filter_map(|it| it.config.schedule.table.as_ref()).cloned());
         let outboxes = connectors.iter().map(|it| &it.config).filter(|config| !config.capture.is_enabled());
         let outboxes = Vec::from_iter(outboxes.map(ConnectorConfig::source));
         let outboxes = outboxes.iter().flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
@@ -118,7 +117,8 @@ impl Plan {
         let mut supervised = Vec::new();
         for connector in connectors {
             if connector.config.on_failure == OnFailure::Pause {
-                tolerate_migrations(&mut connector.config, self.schedule.is_none() && connector.section.is_none());
+                connector.config.tolerates_missing_columns = true;
+                connector.config.schedule.is_optional = self.schedule.is_none() && connector.section.is_none();
             }
             let mut dev = DevConnector::new(connector);
             // A renamed connector fails as it would in production.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::{join_all, select_all};
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::{Backoff, apply_schedule, schedule_statements, schedule_status};
-use pillion_cdc::outbox::{self, Setup, Source};
+use pillion_cdc::setup::Setup;
+use pillion_cdc::setup::scheduled::{apply_schedule, schedule_statements};
+use pillion_cdc::{Backoff, Connector, ConnectorConfig, Source, setup};
 use tokio::time::{Instant, timeout_at};
 
 use super::connector::DevConnector;
@@ -124,7 +124,14 @@ impl Repair {
             self.replaced = replaced;
             let mut complete = Vec::new();
             for (index, connector) in self.connectors.iter().enumerate() {
-                complete.extend(recreate_tables(&mut self.database, &connector.config).await?.then_some(index));
+                complete.extend(
+                    recreate_tables(
+                        &mut self.database,
+                        &Connector::with_status(connector.config.clone(), connector.status.clone()),
+                    )
+                    .await?
+                    .then_some(index),
+                );
             }
             self.repaired = (settled, complete);
         }
@@ -137,7 +144,7 @@ impl Repair {
 
 /// A table that the developer's migration will create must not exist, so only pillion's own are recreated.
 /// Returns whether a restart can help: the connector's outboxes exist, or a table connector may have lost its slot.
-async fn recreate_tables(database: &mut Database, connector: &ConnectorConfig) -> Result<bool> {
+async fn recreate_tables(database: &mut Database, connector: &Connector) -> Result<bool> {
     if connector.capture.is_enabled() {
         return Ok(database.is_recreated());
     }
@@ -155,9 +162,9 @@ async fn recreate_tables(database: &mut Database, connector: &ConnectorConfig) -
     }
     if !missing.tables.is_empty() {
         // This creates only tables. The event trigger or a publication of all tables publishes them.
-        outbox::apply(&connector.postgres, &missing, &Setup { is_polled: true, ..Setup::default() }).await?;
+        setup::apply(&connector.postgres, &missing, &Setup { is_polled: true, ..Setup::default() }).await?;
     }
-    let Some(schedule) = schedule_status(&connector.status).filter(|_| is_complete) else { return Ok(is_complete) };
+    let Some(schedule) = connector.status.schedule_status().filter(|_| is_complete) else { return Ok(is_complete) };
     if matches!(database.state_of(&schedule.table).await?, TableState::Missing | TableState::Dropped) {
         apply_schedule(connector, None).await?;
     } else if !database.has_managed_schema

@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
-use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
-use pillion_cdc::internal::{published_lsn, schedule_tables};
-use pillion_cdc::{ConnectorConfig, Lsn, PostgresUrl, SourceMode, TableName};
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_cdc::{Connector, Lsn, PostgresUrl, SourceMode, TableName, subscription};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
 
 use super::database::{connect, quoted};
-use crate::config::Connector;
 use crate::sidecar::{Parts, Work};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -28,7 +26,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct Services {
     /// The server's URL without a database.
     server: String,
-    connectors: Vec<(String, ConnectorConfig)>,
+    connectors: Vec<(String, Connector)>,
     subscriptions: Vec<Arc<SubscriptionConfig>>,
     /// The number of dead letters that an earlier wait has reported.
     reported_dead_letters: AtomicU64,
@@ -43,7 +41,7 @@ impl Services {
         for work in parts.iter() {
             match work {
                 Work::Connector(connector) if is_embedded(&connector.config.postgres) => {
-                    connectors.push((Connector::name(connector).to_owned(), connector.config.clone()));
+                    connectors.push((connector.name().to_owned(), connector.handle()));
                 }
                 Work::Subscription(config, _) if is_embedded(&config.postgres) => {
                     subscriptions.push(Arc::clone(config))
@@ -129,9 +127,9 @@ impl Services {
     }
 }
 
-fn timer_tables(config: &ConnectorConfig) -> Vec<String> {
-    let tables = schedule_tables(&config.status).into_iter().map(|status| status.table);
-    let mut tables = Vec::from_iter(tables.chain(pillion_cdc::internal::schedule_table(config).cloned()));
+fn timer_tables(config: &Connector) -> Vec<String> {
+    let tables = config.status.schedule_tables().into_iter().map(|status| status.table);
+    let mut tables = Vec::from_iter(tables.chain(config.schedule.table.as_ref().cloned()));
     tables.sort();
     tables.dedup();
     tables.iter().map(|table| format!("{}.{}", quoted(&table.schema), quoted(&table.name))).collect()
@@ -170,7 +168,7 @@ async fn check_table(config: &SubscriptionConfig) -> Check {
     }
 }
 
-async fn check_connector(name: &str, config: &ConnectorConfig, client: &Client) -> Check {
+async fn check_connector(name: &str, config: &Connector, client: &Client) -> Check {
     for table in timer_tables(config) {
         let due = format!("SELECT coalesce(error, '') FROM {table} WHERE deliver_at <= now() LIMIT 1");
         if let Some(row) = client.query_opt(&due, &[]).await? {
@@ -183,7 +181,7 @@ async fn check_connector(name: &str, config: &ConnectorConfig, client: &Client) 
     let barrier = "SELECT pg_logical_emit_message(true, 'pillion.barrier', '')::text";
     let barrier: Lsn = client.query_one(barrier, &[]).await?.try_get::<_, &str>(0)?.parse()?;
     let start = Instant::now();
-    while published_lsn(&config.status) < barrier {
+    while config.status.published_lsn() < barrier {
         let cause = config.status.snapshot().last_error.unwrap_or_default();
         ensure!(start.elapsed() < BARRIER_TIMEOUT, "{name} has not published all events yet. {cause}");
         sleep(POLL_INTERVAL / 4).await;

@@ -1,8 +1,9 @@
 //! A subscription into the database of `pillion dev`. It is on standby during a reset, and continues after a gap.
 
 use anyhow::Result;
-use pillion_cdc::internal::subscription::{self, ResetMode, SubscriptionConfig, SubscriptionState};
-use pillion_client::internal::reset::Target;
+use pillion_cdc::subscription;
+use pillion_cdc::subscription::{ResetMode, SubscriptionConfig, SubscriptionState};
+use pillion_client::reset::Target;
 
 use super::database::{Database, TableState};
 use crate::sidecar::{Part, Work};

@@ -110,7 +110,7 @@ impl Worker {
 
 #[cfg(test)]
 mod tests {
-    use pillion_cdc::internal::subscription::WORKER_VERSION;
+    use pillion_cdc::subscription::WORKER_VERSION;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_client::{AdminError, ErrorCode};
-use pillion_console::internal::problems::commands;
+use pillion_console::problems::commands;
 use serde_json::json;
 
 use super::lag::offsets_of;

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_client::internal::lag::PartitionLag;
+use pillion_client::lag::PartitionLag;
 use pillion_client::{GroupEpochs, GroupMember, TopicPartition};
 use serde_json::{Value, json};
 

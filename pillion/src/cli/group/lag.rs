@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
 use pillion_client::{Admin, Client, ErrorCode, GroupDescription, GroupMember, RecordCounter};
 
 /// The most groups whose lag one command queries. Each takes several requests.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_client::internal::lag::PartitionLag;
-use pillion_client::internal::reset::{self, Planned, ResetError, Target};
-use pillion_client::{Admin, IsolationLevel};
+use pillion_client::lag::PartitionLag;
+use pillion_client::reset::{Planned, ResetError, Target};
+use pillion_client::{Admin, IsolationLevel, reset};
 use serde_json::{Value, json};
 
 use super::delete::advised;

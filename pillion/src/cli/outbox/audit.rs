@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::outbox::{self, Audit as Findings, AuditOptions, AuditedEvent};
+use pillion_cdc::admin::audit;
+use pillion_cdc::admin::audit::{Audit as Findings, AuditOptions, AuditedEvent};
 use serde_json::{Map, Value, json};
 
 use crate::cli::audit_progress::AuditProgress;
@@ -99,7 +100,7 @@ async fn audit(one: &Chosen, options: &AuditOptions) -> Result<Findings> {
     // The audit itself retries a refused connection.
     Cluster::of_connector(&one.config).connect().await?.shutdown().await;
     let progress = AuditProgress::start("waiting for the connector to catch up")?;
-    Ok(outbox::audit(&one.config, options, &|stage, done, total| progress.set(stage, done, total)).await?)
+    Ok(audit::audit(&one.config, options, &|stage, done, total| progress.set(stage, done, total)).await?)
 }
 
 /// The reason for a non-zero exit code.

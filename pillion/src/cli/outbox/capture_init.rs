@@ -4,9 +4,8 @@ use std::io::Write;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::split_at_slot;
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::setup::{Setup, split_at_slot};
+use pillion_cdc::{ConnectorConfig, setup};
 use serde_json::json;
 
 use super::init::{Part, require_none, select, summary};
@@ -55,14 +54,14 @@ impl Init {
     pub(in crate::cli) fn execute(self) -> Result<()> {
         let (config, setup) = (self.read()?, Setup { role: self.role.clone(), ..Setup::default() });
         process::run(Kind::Tool, async {
-            let found = outbox::inspect(&config, &setup).await?;
+            let found = setup::inspect(&config, &setup).await?;
             refuse(&found.refusals, &config)?;
             let statements = select(self.only, split_at_slot(found.statements.clone()));
             let sql: String = statements.iter().map(|statement| format!("{statement}\n\n")).collect();
             let mut text = sql.clone();
             if self.apply {
                 require_none(&found.problems, &config)?;
-                refuse(&outbox::apply_capture(&config, &setup).await?, &config)?;
+                refuse(&setup::apply_capture(&config, &setup).await?, &config)?;
                 text = summary(&found, &config).iter().map(|line| escaped(line) + "\n").collect();
             }
             match self.json {

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use pillion_cdc::checks::{self, Verdict};
-use pillion_cdc::internal::ownership::Objects;
-use pillion_cdc::internal::{
-    apply_outbox, apply_schedule, grants, outbox_statements, readiness, schedule_statements, split_at_slot,
-    trace_default_statement,
-};
-use pillion_cdc::outbox::{self, Setup, SetupInspection};
-use pillion_cdc::{ConnectorConfig, SourceMode, TableName};
-use pillion_console::internal::problems::DatabaseUsers;
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::admin::{doctor, grants};
+use pillion_cdc::ownership::Objects;
+use pillion_cdc::setup::scheduled::{apply_schedule, schedule_statements};
+use pillion_cdc::setup::service::{apply_outbox, outbox_statements, readiness};
+use pillion_cdc::setup::{Setup, SetupInspection, split_at_slot};
+use pillion_cdc::{ConnectorConfig, SourceMode, TableName, setup, trace_default_statement};
+use pillion_console::problems::DatabaseUsers;
 use serde_json::json;
 
 use crate::cli::exposure::warn_of_exposure;
@@ -129,9 +128,9 @@ impl Init {
         let setup = Setup {
             role: self.role.clone(),
             partitions: self.partitioned.map(|interval| match interval {
-                Interval::Day => outbox::Interval::Day,
-                Interval::Week => outbox::Interval::Week,
-                Interval::Month => outbox::Interval::Month,
+                Interval::Day => setup::Interval::Day,
+                Interval::Week => setup::Interval::Week,
+                Interval::Month => setup::Interval::Month,
             }),
             is_polled: config.source_options.mode == SourceMode::Polling,
         };
@@ -170,7 +169,7 @@ impl Init {
     /// The statements before the slot's, and the slot's.
     fn statements(&self, config: &ConnectorConfig, setup: &Setup) -> Result<(Vec<String>, Vec<String>)> {
         if let Some(table) = &self.inbox {
-            return Ok((outbox::inbox_statements(table), Vec::new()));
+            return Ok((setup::inbox_statements(table), Vec::new()));
         }
         if self.trace_context {
             let statement = trace_default_statement(config)
@@ -217,7 +216,7 @@ impl Init {
 
 /// Describes what would make the printed SQL fail. Returns an error if that SQL would skip events.
 async fn notes_on_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result<String> {
-    let warnings = match tokio::time::timeout(CHECK_TIMEOUT, outbox::inspect(config, setup)).await {
+    let warnings = match tokio::time::timeout(CHECK_TIMEOUT, setup::inspect(config, setup)).await {
         Ok(Ok(inspection)) => {
             super::capture_init::refuse(&inspection.refusals, config)?;
             inspection.problems
@@ -232,7 +231,7 @@ async fn notes_on_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result
 /// Checks the database, sets it up, and returns the lines of a summary.
 pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
     let (database, mut needs_progress) = (&config.postgres, false);
-    let before = outbox::inspect(config, setup).await?;
+    let before = setup::inspect(config, setup).await?;
     super::capture_init::refuse(&before.refusals, config)?;
     require_none(&before.problems, config)?;
     // The outbox's last step only reports a role that cannot replicate yet, and says that everything else is set up.
@@ -243,7 +242,7 @@ pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Re
     grants::apply(database, &[Objects::of(std::slice::from_ref(config), &[], false).read_access()]).await?;
     let failures: Vec<String> = match setup.is_polled {
         true => {
-            let found = checks::examine_database(config).await;
+            let found = doctor::examine_database(config).await;
             found.into_iter().filter(|one| one.verdict == Verdict::Failed).map(|one| one.message).collect()
         }
         false => {
@@ -286,6 +285,6 @@ pub(super) fn summary(before: &SetupInspection, config: &ConnectorConfig) -> Vec
 
 async fn apply_inbox(config: &ConnectorConfig, table: &TableName) -> Result<String> {
     let database = &config.postgres;
-    outbox::apply_inbox(database, table).await?;
+    setup::apply_inbox(database, table).await?;
     Ok(format!("{database} has the inbox table {table}"))
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args;
 use pillion_backup::{Selection, Store, histories};
-use pillion_cdc::internal::prune_on_request;
-use pillion_cdc::outbox::{self, PruneOptions, Pruned};
+use pillion_cdc::admin::outbox_only;
+use pillion_cdc::admin::prune::retention::prune_on_request;
+use pillion_cdc::admin::prune::{PruneOptions, Pruned};
 use serde_json::{Value, json};
 
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
@@ -92,7 +93,7 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
     let has_cluster = flags.connectors.has_cluster();
     for one in chosen {
         for Chosen { name, config } in capturing {
-            let captured = outbox::captured_outboxes(&one.config, config).await;
+            let captured = outbox_only::captured_outboxes(&one.config, config).await;
             let captured =
                 captured.with_context(|| format!("cannot check whether connector {name} captures the outbox"))?;
             if let Some(table) = captured.first() {
@@ -106,7 +107,15 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
         let others = Vec::from_iter(others.map(|it| &it.config));
         let backup_ms = if flags.force { None } else { backed_up_ms(&flags.connectors, one).await? };
-        let pruned = prune_on_request(&one.config, &others, options, has_cluster, flags.force, backup_ms).await;
+        let pruned = prune_on_request(
+            &pillion_cdc::Connector::new(one.config.clone()),
+            &others,
+            options,
+            has_cluster,
+            flags.force,
+            backup_ms,
+        )
+        .await;
         let report = match pruned.map_err(anyhow::Error::msg) {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
             pruned => pruned?,

@@ -4,10 +4,13 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::internal::subscription::{SubscriptionConfig, remembered_for};
-use pillion_cdc::internal::{republish_row, republishes_older, shell_word};
-use pillion_cdc::outbox::{self, Plan, RepublishError, RepublishFrom, Republished};
-use pillion_console::internal::problems::commands;
+use pillion_cdc::admin::republish;
+use pillion_cdc::admin::republish::{
+    Plan, RepublishError, RepublishFrom, Republished, republish_row, republishes_older,
+};
+use pillion_cdc::shell_word;
+use pillion_cdc::subscription::{SubscriptionConfig, remembered_for};
+use pillion_console::problems::commands;
 use pillion_trace_context::causes;
 use serde_json::{Value, json};
 
@@ -59,7 +62,7 @@ impl Republish {
                 Cluster::of_connector(&one.config).connect().await?.shutdown().await;
             }
             let Some(from) = &self.from else { return self.publish_row(&one).await };
-            let plan = outbox::plan(&one.config, from).await?;
+            let plan = republish::plan(&one.config, from).await?;
             if !self.json {
                 write_plan(&one, from, &plan)?;
             }
@@ -68,7 +71,7 @@ impl Republish {
             }
             let done = match self.dry_run {
                 true => Republished::default(),
-                false => outbox::republish(&one.config, from).await?,
+                false => republish::republish(&one.config, from).await?,
             };
             match self.json {
                 true => writeln!(std::io::stdout(), "{}", document(&plan, &done, self.dry_run))?,

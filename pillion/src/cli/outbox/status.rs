@@ -4,8 +4,11 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::internal::{ScheduleStatus, inspect_schedule};
-use pillion_cdc::outbox::{self, ClusterHealth, Health, PollingHealth, SlotHealth, TableHealth};
+use pillion_cdc::ScheduleStatus;
+use pillion_cdc::admin::health;
+use pillion_cdc::admin::health::{Health, PollingHealth, SlotHealth, TableHealth};
+use pillion_cdc::publish::inspection::ClusterHealth;
+use pillion_cdc::schedule::inspect_schedule;
 use serde_json::{Value, json};
 
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
@@ -38,7 +41,7 @@ impl Status {
         process::run(Kind::Tool, async {
             let mut asked = Vec::with_capacity(chosen.len());
             for one in chosen {
-                let mut health = outbox::health(&one.config).await?;
+                let mut health = health::health(&one.config).await?;
                 let schedule = inspect_schedule(&one.config).await?;
                 let open = open_letters(&one.config, &mut health).await;
                 asked.push((one, health, schedule, open));

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use pillion_cdc::SourceName;
-use pillion_cdc::internal::letters::{Letter, LetterId, LetterState, Resolver, scan_with_states};
-use pillion_cdc::internal::removal::{Object, Plan};
+use pillion_cdc::admin::letters::{Letter, LetterId, LetterState, Resolver, scan_with_states};
+use pillion_cdc::removal::{Object, Plan};
 use pillion_client::{Client, ErrorCode};
 
 use crate::cli::cluster::Cluster;

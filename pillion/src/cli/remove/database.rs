@@ -1,10 +1,10 @@
 //! Finds the database of a section that is no longer in the file, and the objects to drop from it.
 
 use anyhow::{Context, Result, bail, ensure};
-use pillion_cdc::internal::backup::is_copy_of;
-use pillion_cdc::internal::inventory::{Inventory, Table, inspect_selected};
-use pillion_cdc::internal::ownership::{MANAGED_SCHEMA, service_schema};
-use pillion_cdc::internal::removal::Removal;
+use pillion_cdc::backup::is_copy_of;
+use pillion_cdc::inventory::{Inventory, Table, inspect_selected};
+use pillion_cdc::removal::Removal;
+use pillion_cdc::setup::service::{MANAGED_SCHEMA, service_schema};
 use pillion_cdc::{ConnectorConfig, PostgresUrl, TableName};
 
 use super::{Arguments, Found, Part};

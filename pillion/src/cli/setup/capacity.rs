@@ -1,7 +1,7 @@
 //! Warns of servers that have too few replication slots or connections for the whole configuration.
 
-use pillion_cdc::internal::ServerUsers;
-use pillion_cdc::internal::backup::{recovers, uses_slot};
+use pillion_cdc::admin::capacity::ServerUsers;
+use pillion_cdc::backup::{recovers, uses_slot};
 
 use super::database::{Database, UNSET_HOST};
 use crate::cli::text::escaped;

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use pillion_cdc::internal::backup::uses_slot;
-use pillion_cdc::internal::ownership::{Objects, is_managed_schema, is_service_schema, publication_statements};
-use pillion_cdc::internal::subscription::{self, SubscriptionConfig};
-use pillion_cdc::internal::{
-    former_connector, grants, has_notes, is_from_debezium, joining_tables_with_rows, notes_statements,
-    outbox_statements, schedule_statements, schedule_table, skipped_rows, split_at_slot,
-};
-use pillion_cdc::outbox::{self, Setup};
-use pillion_cdc::{ConnectorConfig, PostgresUrl};
-use pillion_console::internal::problems::DatabaseUsers;
+use pillion_cdc::admin::grants;
+use pillion_cdc::admin::skipped_rows::{joining_tables_with_rows, skipped_rows};
+use pillion_cdc::backup::uses_slot;
+use pillion_cdc::ownership::{Objects, publication_statements};
+use pillion_cdc::setup::notes::{has_notes, notes_statements};
+use pillion_cdc::setup::scheduled::schedule_statements;
+use pillion_cdc::setup::service::{is_managed_schema, is_service_schema, outbox_statements};
+use pillion_cdc::setup::{Setup, split_at_slot};
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_cdc::{ConnectorConfig, PostgresUrl, former_connector, setup, subscription};
+use pillion_console::problems::DatabaseUsers;
 
 pub(super) use crate::cli::configured::UNSET_HOST;
 use crate::cli::exposure::warn_of_exposure;
@@ -130,11 +131,11 @@ impl Database {
     pub(super) async fn check(&self, roles: Roles<'_>) -> Result<()> {
         self.require_url()?;
         ensure!(grants::has_role(&self.url, roles.worker).await?, "--worker-role names no existing role; create it");
-        let timers = self.connectors.iter().filter_map(schedule_table);
+        let timers = self.connectors.iter().filter_map(|it| it.schedule.table.as_ref());
         let has_managed_schema =
             timers.chain(self.subscriptions.iter().map(|it| &it.table)).any(|it| is_managed_schema(&it.schema));
         for config in &self.connectors {
-            let found = outbox::inspect(config, &roles.setup(config)).await?;
+            let found = setup::inspect(config, &roles.setup(config)).await?;
             let mut refusals = found.refusals;
             match former_connector(config).await? {
                 Some(refusal) => refusals.push(refusal),
@@ -143,7 +144,7 @@ impl Database {
             for table in config
                 .tables
                 .iter()
-                .filter(|table| is_from_debezium(config) || has_managed_schema && !is_managed_schema(&table.schema))
+                .filter(|table| config.debezium.is_some() || has_managed_schema && !is_managed_schema(&table.schema))
             {
                 if found.objects.contains(&(format!("table {table}"), false)) {
                     refusals.push(format!("{table} does not exist. Run the service's migration that creates it first"));
@@ -161,7 +162,7 @@ impl Database {
         for config in &self.connectors {
             let (mut before, slot) = split_at_slot(if config.capture.is_enabled() {
                 self.require_url()?;
-                let found = outbox::inspect(config, &roles.setup(config)).await?;
+                let found = setup::inspect(config, &roles.setup(config)).await?;
                 capture_init::refuse(&found.refusals, config)?;
                 found.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
                 found.statements
@@ -187,7 +188,7 @@ impl Database {
         let mut lines = Vec::new();
         for config in &self.connectors {
             let setup = roles.setup(config);
-            for (object, exists) in outbox::inspect(config, &setup).await?.objects {
+            for (object, exists) in setup::inspect(config, &setup).await?.objects {
                 lines.push(format!("{} {object}", if exists { "found  " } else { "created" }));
             }
             for table in joining_tables_with_rows(config).await? {
@@ -201,7 +202,7 @@ impl Database {
             }
             grants::apply(&config.postgres, &publication_statements(config)).await?;
             if config.capture.is_enabled() {
-                capture_init::refuse(&outbox::apply_capture(config, &setup).await?, config)?;
+                capture_init::refuse(&setup::apply_capture(config, &setup).await?, config)?;
             } else {
                 lines.extend(init::apply(config, &setup).await?.pop().filter(|last| last == init::CHECK_SLOT));
             }

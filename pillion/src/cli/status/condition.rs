@@ -1,12 +1,12 @@
 //! Whether a connector or a subscription runs, and why not. The sources are the process's console, the failures in its
 //! data directory, and the database, in that order.
 
-use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_cdc::internal::{Activity, activity, blocking_row};
+use pillion_cdc::admin::doctor::activity::{Activity, activity, blocking_row};
+use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
-use pillion_console::internal::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, SLOT_TAKEN, STATE_UNKNOWN};
-use pillion_console::internal::problems::{Problem, Subject};
+use pillion_console::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, SLOT_TAKEN, STATE_UNKNOWN};
+use pillion_console::problems::{Problem, Subject};
 
 use super::console::{self, ConsoleAccess, Overview};
 use super::look::Look;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
-use pillion_console::internal::problems::Problem;
-use pillion_console::internal::{Backups, CapturedTable, Pause, Schedule, Subscription};
+use pillion_console::documents::{Backups, CapturedTable, Pause, Schedule, Subscription};
+use pillion_console::problems::Problem;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use pillion_cdc::internal::subscription::{EventType, TypeState};
-use pillion_console::internal::Subscription;
+use pillion_cdc::subscription::{EventType, TypeState};
+use pillion_console::documents::Subscription;
 
 use crate::cli::text::Table;
 

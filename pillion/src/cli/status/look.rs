@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::outbox::{self, Health};
+use pillion_cdc::admin::health;
+use pillion_cdc::admin::health::Health;
 use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset, LogDirectory, Offset};
-use pillion_console::internal::problems::Problem;
+use pillion_console::problems::Problem;
 
 use super::console::{self, ConsoleAccess, Overview};
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
@@ -122,7 +123,7 @@ impl Look {
 
 impl Connector {
     async fn ask(name: &str, config: ConnectorConfig) -> Self {
-        let mut health = outbox::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
+        let mut health = health::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
         let open_letters = match &mut health {
             Ok(health) => crate::cli::dead_letter::open_letters(&config, health).await,
             Err(_) => None,

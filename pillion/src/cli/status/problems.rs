@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use pillion_backup::now_ms;
-use pillion_broker::internal::losses;
+use pillion_broker::losses;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_console::internal::problems::{Problem, Subject, codes, commands, of_empty_directory, of_loss};
+use pillion_cdc::subscription::SubscriptionConfig;
+use pillion_console::problems::{Problem, Subject, codes, commands, of_empty_directory, of_loss};
 
 use super::condition;
 use super::console::{Overview, is_database};

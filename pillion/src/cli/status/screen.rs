@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-use pillion_console::internal::problems::{SUBSCRIPTION_PREFIX, Severity, Subject};
-use pillion_console::internal::{Backups, TableSnapshot};
+use pillion_console::documents::{Backups, TableSnapshot};
+use pillion_console::problems::{SUBSCRIPTION_PREFIX, Severity, Subject};
 
 use super::console::{CapturedTables, Overview};
 use super::look::{Connector, Look, Topic};

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pillion_cdc::internal::subscription::{EventType, EventTypes, TypeState, event_types, ignore};
-use pillion_console::internal::problems::commands;
+use pillion_cdc::subscription::{EventType, EventTypes, TypeState, event_types, ignore};
+use pillion_console::problems::commands;
 use serde_json::json;
 
 use super::CommonFlags;

@@ -4,8 +4,8 @@ use std::io::Write;
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{Affected, Selection, discard, discard_held, queue, release_held, retry};
-use pillion_console::internal::problems::commands;
+use pillion_cdc::subscription::{Affected, Selection, discard, discard_held, queue, release_held, retry};
+use pillion_console::problems::commands;
 use serde_json::json;
 
 use super::CommonFlags;

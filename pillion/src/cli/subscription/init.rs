@@ -4,9 +4,9 @@ use std::io::Write;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::internal::ownership::Objects;
-use pillion_cdc::internal::subscription::{apply, init_sql};
-use pillion_console::internal::problems::DatabaseUsers;
+use pillion_cdc::ownership::Objects;
+use pillion_cdc::subscription::{apply, init_sql};
+use pillion_console::problems::DatabaseUsers;
 use serde_json::json;
 
 use super::{CommonFlags, only};

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{
+use pillion_cdc::subscription::{
     Choice, EventType, ExpiredTopic, Plan, Redelivered, Redelivery, TypeCounts, TypeState, event_types,
 };
 use serde_json::json;

@@ -4,8 +4,8 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_cdc::internal::subscription::{ResetMode, expired_before, offsets, reset};
-use pillion_client::internal::reset::Target;
+use pillion_cdc::subscription::{ResetMode, expired_before, offsets, reset};
+use pillion_client::reset::Target;
 use serde_json::json;
 
 use super::redeliver::write_expired;

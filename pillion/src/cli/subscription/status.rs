@@ -4,9 +4,9 @@ use std::io::Write;
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use pillion_cdc::checks::Verdict;
-use pillion_cdc::internal::ownership::is_managed_schema;
-use pillion_cdc::internal::subscription::{
+use pillion_cdc::admin::doctor::Verdict;
+use pillion_cdc::setup::service::is_managed_schema;
+use pillion_cdc::subscription::{
     EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, event_types,
     offsets, oldest_worker_version, queue,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pillion_cdc::internal::{TransformOptions, check_transform, is_envelope_field};
+use pillion_cdc::{TransformOptions, check_transform, is_envelope_field};
 
 use super::known::Handling;
 use super::{Entry, Translation, simple_name};

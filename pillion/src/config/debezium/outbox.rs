@@ -2,8 +2,7 @@
 //!
 //! They pass through the layers under a prefix that no user can set, and `pillion config` does not list them.
 
-use pillion_cdc::internal::{Autocreate, DebeziumOutbox};
-use pillion_cdc::{CaptureOptions, ConnectorConfig};
+use pillion_cdc::{Autocreate, CaptureOptions, ConnectorConfig, DebeziumOutbox};
 
 use super::{Entry, Translation};
 use crate::config::layers::Settings;
@@ -38,14 +37,14 @@ pub(in crate::config) fn apply(settings: &Settings, config: &mut ConnectorConfig
     };
     if config.capture.is_enabled() {
         if value(crate::config::keys::AUTO_INIT).as_deref() != Some("false") {
-            pillion_cdc::internal::set_autocreate(config, autocreate);
+            config.table_autocreate = Some(autocreate);
         }
         return;
     }
     let column_options =
         COLUMN_OPTIONS.into_iter().filter_map(|key| Some((&key[PREFIX.len()..], value(key)?))).collect();
-    DebeziumOutbox { name: value(NAME), topic_prefix: value(TOPIC_PREFIX), autocreate, column_options }
-        .apply_to(config);
+    config.debezium =
+        Some(DebeziumOutbox { name: value(NAME), topic_prefix: value(TOPIC_PREFIX), autocreate, column_options });
 }
 
 /// Whether these settings of a connector come from a Debezium file.

@@ -1,6 +1,6 @@
 //! The value that Kafka reads when an image copies a variable into `server.properties`, where Java's escapes apply.
 
-use pillion_broker::internal::parse_jaas;
+use pillion_broker::parse_jaas;
 use pillion_trace_context::java_properties;
 
 use super::{Property, Translation};

@@ -1,6 +1,6 @@
 //! A JAAS file: its sections become the listeners' `sasl.jaas.config`.
 
-use pillion_broker::internal::parse_jaas;
+use pillion_broker::parse_jaas;
 
 use super::jvm::SystemProperties;
 

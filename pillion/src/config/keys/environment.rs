@@ -1,6 +1,6 @@
 //! The keys' names in the environment: `PILLION_NUM_PARTITIONS` for `num.partitions`.
 
-use pillion_cdc::internal::is_mask;
+use pillion_cdc::is_mask;
 
 use super::{BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, KEYS, LISTENERS, LOG_DIRS, POSTGRES_URL, find, nearest};
 use crate::config::named;

@@ -1,7 +1,6 @@
 //! The broker's TLS and SASL keys, which may have a listener's prefix, and some of which the connector has too.
 
-use pillion_broker::BrokerConfig;
-use pillion_broker::internal::security_settings;
+use pillion_broker::{BrokerConfig, security_settings};
 use pillion_client::SecurityConfig;
 
 /// The start of a key for one listener: `listener.name.LISTENER.[MECHANISM.]KEY`.

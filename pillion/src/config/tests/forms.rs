@@ -1,7 +1,7 @@
 //! Lists and durations as people type them. Each form has its intended meaning, or is refused with its cause.
 
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::subscription::subscription_settings;
+use pillion_cdc::subscription::subscription_settings;
 use pillion_settings::Kind;
 
 use crate::config::{Configuration, Layers, Parts, keys};

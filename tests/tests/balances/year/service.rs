@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use pillion_test_postgres::Server;
-use pillion_test_postgres::internal::start_upgradable;
+use pillion_test_postgres::{Server, start_upgradable};
 use pillion_tests::proxy::Proxy;
 use rand::rngs::StdRng;
 use uuid::Uuid;

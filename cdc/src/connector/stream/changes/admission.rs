@@ -15,6 +15,7 @@ use crate::catalog::{CapturedTable, CapturedTables, Selection, is_named};
 use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::stream::writer::Writer;
+use crate::handle::Connector;
 use crate::postgres::TableName;
 use crate::publish::Publisher;
 use crate::registry::RegistryError;
@@ -25,7 +26,7 @@ use crate::status::StaleState;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) struct Admission<'a> {
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     selection: watch::Receiver<Selection>,
     admitted: watch::Sender<CapturedTables>,
     /// The tables that the source captures and the session leaves out, by OID.
@@ -36,7 +37,7 @@ pub(super) struct Admission<'a> {
 impl<'a> Admission<'a> {
     /// Checks the tables. At the first start, a problem of a table that the user has named is an error.
     pub(super) async fn start<P: Publisher>(
-        config: &'a ConnectorConfig,
+        config: &'a Connector,
         selection: watch::Receiver<Selection>,
         is_first_start: bool,
         emitter: &mut Emitter<'_>,

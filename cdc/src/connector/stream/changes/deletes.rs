@@ -15,6 +15,7 @@ use crate::capture::snapshot::{Cause, Hold, Work};
 use crate::config::ConnectorConfig;
 use crate::connector::error::Ended;
 use crate::connector::stream::writer::Writer;
+use crate::handle::Connector;
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::publish::Publisher;
 use crate::source::chunks::Snapshots;
@@ -25,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const FILTER_WORDS: usize = 1 << 17;
 
 pub(super) struct Deletes<'a> {
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     url: PostgresUrl,
     /// Whether the publisher is a Kafka cluster.
     can_read: bool,
@@ -70,7 +71,7 @@ impl Created {
 }
 
 impl<'a> Deletes<'a> {
-    pub(super) fn new(config: &'a ConnectorConfig, url: &PostgresUrl, can_read: bool) -> Deletes<'a> {
+    pub(super) fn new(config: &'a Connector, url: &PostgresUrl, can_read: bool) -> Deletes<'a> {
         Deletes { config, url: url.clone(), can_read, current: None, last: 0, failures: 0, retry_at: Instant::now() }
     }
 
@@ -146,7 +147,7 @@ impl<'a> Deletes<'a> {
         let (state, oid) = (snapshotter.state(), current.oid);
         let is_requested = state.stale().get(&oid).is_some_and(|stale| stale.0 == Cause::Request);
         current.sweep = Some(Sweep::start(Order {
-            config: self.config.clone(),
+            config: ConnectorConfig::clone(&self.config),
             url: self.url.clone(),
             layout,
             since: current.since,

@@ -4,7 +4,6 @@
 
 use std::error::Error;
 
-use pillion_client::internal::topic_operations;
 use pillion_client::{AclOperation, AdminError, Client};
 use pillion_trace_context::causes;
 
@@ -23,6 +22,7 @@ use crate::connector::row::RowPosition;
 use crate::connector::stream::reader::OpenTransaction;
 use crate::connector::stream::rows::may_be_refused;
 use crate::connector::stream::writer::Writer;
+use crate::handle::Connector;
 use crate::postgres::pgoutput::{self, Cell};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::SourceName;
@@ -67,7 +67,7 @@ pub(super) struct Emitter<'a> {
 impl<'a> Emitter<'a> {
     /// Registers the schemas of heartbeats and transaction metadata.
     pub(super) async fn start<P: Publisher>(
-        config: &'a ConnectorConfig,
+        config: &'a Connector,
         url: &PostgresUrl,
         writer: &mut Writer<'_, P>,
     ) -> Result<Emitter<'a>, Ended> {
@@ -251,7 +251,7 @@ impl<'a> Emitter<'a> {
 
         let topic = options.topic(&target.name);
         let unavailable = |error: AdminError| Ended::Publisher(PublishError::Unavailable(error.into()));
-        let operations = topic_operations(&client.admin(), &topic).await.map_err(unavailable)?;
+        let operations = client.admin().topic_operations(&topic).await.map_err(unavailable)?;
         let extent = Extent::of(&client, &topic).await.map_err(unavailable)?;
         Ok(operations.is_some_and(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
             && extent.truncated().next().is_none())

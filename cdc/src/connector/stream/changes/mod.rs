@@ -22,9 +22,10 @@ use super::reader::Reader;
 use super::writer::Writer;
 use crate::capture::snapshot::Snapshotter;
 use crate::capture::{CONTEXT_PREFIX, Transaction};
-use crate::config::{ConnectorConfig, Delivery, OnError};
+use crate::config::{Delivery, OnError};
 use crate::connector::error::Ended;
 use crate::connector::row::ChangeId;
+use crate::handle::Connector;
 use crate::postgres::pgoutput::{Change, Message, Needed, TableMessage};
 use crate::postgres::walsender::OversizedChange;
 use crate::postgres::{Lsn, TableName};
@@ -48,7 +49,7 @@ const COLUMNS_MAX: usize = 1600;
 /// Invariant: a captured change that is not published yet is sent whole, is handled as `on.error` says, makes its table
 /// stale, or ends the stream.
 pub(super) struct ChangeHandler<'a> {
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     relations: Relations<'a>,
     emitter: Emitter<'a>,
     snapshots: Snapshots,
@@ -80,7 +81,7 @@ pub(super) enum Wakeup {
 impl<'a> ChangeHandler<'a> {
     /// `slot` is the position at which the stream begins.
     pub(super) async fn start<P: Publisher>(
-        config: &'a ConnectorConfig,
+        config: &'a Connector,
         slot: Lsn,
         reader: &mut Reader<impl ReplicationSession>,
         writer: &mut Writer<'_, P>,

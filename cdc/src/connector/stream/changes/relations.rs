@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use crate::capture::{Layout, describe};
 use crate::catalog::{CapturedTable, CapturedTables, Lookup, RelationQuery, TableDetails};
-use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::stream::reader::Reader;
+use crate::handle::Connector;
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::{DescribedRelation, Relation, ReplicaIdentity};
 use crate::source::ReplicationSession;
@@ -21,7 +21,7 @@ const LAYOUT_BYTES: usize = 8192;
 
 /// The relations of one session, by OID.
 pub(super) struct Relations<'a> {
-    config: &'a ConnectorConfig,
+    config: &'a Connector,
     by_id: BTreeMap<u32, Entry>,
     /// Whether a relation that is not in `by_id` may be one that was forgotten.
     has_forgotten: bool,
@@ -90,13 +90,13 @@ impl Target {
         LAYOUT_BYTES + LAYOUT_COLUMN_BYTES * self.described.key_flags.len()
     }
 
-    fn counted(self, config: &ConnectorConfig) -> Target {
+    fn counted(self, config: &Connector) -> Target {
         Target { counters: config.status.table(&self.name, &config.capture.topic(&self.name)), ..self }
     }
 }
 
 impl<'a> Relations<'a> {
-    pub(super) fn new(config: &'a ConnectorConfig) -> Relations<'a> {
+    pub(super) fn new(config: &'a Connector) -> Relations<'a> {
         let (by_id, tables, refused) = Default::default();
         Relations { config, by_id, has_forgotten: false, layout_bytes: 0, tables, refused, snapshotted: None }
     }
@@ -215,7 +215,7 @@ impl<'a> Relations<'a> {
 }
 
 async fn look_up(
-    config: &ConnectorConfig,
+    config: &Connector,
     described: &Arc<DescribedRelation>,
     refused: &BTreeMap<u32, TableName>,
     reader: &mut Reader<impl ReplicationSession>,

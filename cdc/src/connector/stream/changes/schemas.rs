@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::capture::Subject;
-use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::stream::writer::Writer;
 use crate::connector::waiting::Waiting;
+use crate::handle::Connector;
 use crate::publish::Publisher;
 use crate::registry::{Registry, RegistryError};
 use crate::status::{State, Status};
@@ -21,7 +21,7 @@ pub(super) struct Schemas<'a> {
 }
 
 impl<'a> Schemas<'a> {
-    pub(super) fn new(config: &'a ConnectorConfig) -> Result<Schemas<'a>, Ended> {
+    pub(super) fn new(config: &'a Connector) -> Result<Schemas<'a>, Ended> {
         Ok(Schemas { registry: Registry::new(&config.capture.registry).map_err(fatal)?, status: &config.status })
     }
 

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use pillion_outbox::sqlx::{inbox, outbox};
 use pillion_outbox::{Event, Table};
-use pillion_outbox_example::internal::{consumer_span, receive};
+use pillion_outbox_example::consuming::{consumer_span, receive};
 use pillion_outbox_example::{Order, begin, consumer, event_id, order_id, traceparent};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use serde_json::json;

@@ -1,24 +1,8 @@
-//! Unstable items for pillion's binary: the settings, and the parts of the JSON API that `pillion status` prints again.
-//!
-//! The command also reads the consoles of earlier releases, so a new field needs `#[serde(default)]`.
+//! The parts of the JSON API that `pillion status` reads and prints again.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-
-pub use crate::api::timeline::{Consumer, Event, Lookup, Timeline};
-pub use crate::config::console_settings;
-pub use crate::exposition::{Kind as MetricKind, Metric};
-pub use crate::health::service::{Idle, StartCondition};
-pub use crate::metrics::declared::{METRIC_SECTIONS, MetricSection};
-pub use crate::server::log_start_warnings;
-pub use crate::traces::advice::TraceAdvice;
-pub use crate::watched::{set_start_conditions, show_backups, show_empty_directory, show_idle, subscription_started};
-
-/// The list of problems.
-pub mod problems {
-    pub use crate::problems::*;
-}
 
 /// A table that a connector captures.
 #[derive(Debug, Clone, Deserialize, Serialize)]
@@ -99,7 +83,7 @@ pub struct Subscription {
     pub oldest_age_ms: Option<u64>,
     /// Its event types, if the user may see them. Those with a handler come first.
     #[serde(default)]
-    pub types: Vec<pillion_cdc::internal::subscription::EventType>,
+    pub types: Vec<pillion_cdc::subscription::EventType>,
     /// Whether a limit has left out some of the types.
     #[serde(default)]
     pub has_more_types: bool,

@@ -1,4 +1,4 @@
-//! Receives a record and continues its trace. Copy this code: it is not a stable API.
+//! Receives a record and continues its trace.
 
 use std::collections::HashMap;
 
