@@ -169,9 +169,9 @@ impl Registry {
 }
 
 /// Whether a connector writes Avro, and a topic has its prefix or receives one of its tables.
-pub fn writes_avro_to(config: &Connector, topic: &str) -> bool {
-    let has_prefix = topic.starts_with(&config.capture.join_topic(&[config.capture.topic_prefix(), ""]));
-    config.capture.uses_avro() && (has_prefix || config.status.tables().any(|table| table.topic == topic))
+pub fn writes_avro_to(connector: &Connector, topic: &str) -> bool {
+    let has_prefix = topic.starts_with(&connector.capture.join_topic(&[connector.capture.topic_prefix(), ""]));
+    connector.capture.uses_avro() && (has_prefix || connector.status.tables().any(|table| table.topic == topic))
 }
 
 /// Reads a schema from a connector's registry. Its servers share `timeout`.

@@ -34,14 +34,14 @@ pub enum Verdict {
 }
 
 /// Checks for the service of a connector. `has_broker` says whether the configuration has its cluster's address yet.
-pub async fn check_connector(config: &Connector, has_broker: bool) -> Verdict {
+pub async fn check_connector(connector: &Connector, has_broker: bool) -> Verdict {
     // In these states, the connector has done its setup and holds its slot.
-    if uses_slot(config) && matches!(config.status.snapshot().state, State::Streaming | State::WaitingForBroker) {
+    if uses_slot(connector) && matches!(connector.status.snapshot().state, State::Streaming | State::WaitingForBroker) {
         return Verdict::Met;
     }
-    match bounded(check_source(config)).await {
+    match bounded(check_source(connector)).await {
         // A wrong password of pillion's role must not stop a service that has run before.
-        Verdict::Unknown(_) if has_broker && has_published(config).await => Verdict::Met,
+        Verdict::Unknown(_) if has_broker && has_published(connector).await => Verdict::Met,
         verdict => verdict,
     }
 }
@@ -61,29 +61,29 @@ async fn bounded(check: impl Future<Output = Result<Verdict, ControlError>>) -> 
     }
 }
 
-async fn check_source(config: &Connector) -> Result<Verdict, ControlError> {
-    let control = Control::connect(&config.postgres).await?;
-    if config.capture.is_enabled() {
-        let slot = read_slot(&control, config).await?;
+async fn check_source(connector: &Connector) -> Result<Verdict, ControlError> {
+    let control = Control::connect(&connector.postgres).await?;
+    if connector.capture.is_enabled() {
+        let slot = read_slot(&control, connector).await?;
         // The slot may be waiting for a table that only the service's migration creates.
-        let is_covered = slot == Slot::NotCreated && config.capture.snapshot.reads_tables();
-        return Ok(if is_covered { Verdict::Met } else { slot.verdict(&config.slot, false) });
+        let is_covered = slot == Slot::NotCreated && connector.capture.snapshot.reads_tables();
+        return Ok(if is_covered { Verdict::Met } else { slot.verdict(&connector.slot, false) });
     }
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let catalog = Catalog::of(control.client(), &connector.tables, &connector.publication).await?;
     // A table that pillion will not create may come from the service's own migration, which must be able to run.
-    if config.auto_init && config.autocreate().is_none() && config.status.pause().is_none() {
+    if connector.auto_init && connector.autocreate().is_none() && connector.status.pause().is_none() {
         let outboxes = catalog.unmatched.iter().filter(|table| !table.is_pattern());
-        for table in outboxes.chain(config.schedule.table.as_ref()) {
+        for table in outboxes.chain(connector.schedule.table.as_ref()) {
             let verdict = check_table(&control, table).await?;
             if verdict != Verdict::Met {
                 return Ok(verdict);
             }
         }
     }
-    if uses_slot(config) {
-        check_streamed(&control, config, &catalog).await
+    if uses_slot(connector) {
+        check_streamed(&control, connector, &catalog).await
     } else {
-        check_polled(&control, config, &catalog).await
+        check_polled(&control, connector, &catalog).await
     }
 }
 

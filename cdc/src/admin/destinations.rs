@@ -21,29 +21,29 @@ const SAMPLED_ROWS: usize = 10_000;
 const ROUTES_MAX: usize = 100;
 
 /// Adds the topics to the connector's status. A source that fails is skipped, because the connector reports that itself.
-pub async fn recall_destinations(config: &Connector) {
-    if config.status.snapshot().state != State::Streaming {
-        let _ = timeout(STEP_TIME_MAX, authorship::recall_destinations(config)).await;
+pub async fn recall_destinations(connector: &Connector) {
+    if connector.status.snapshot().state != State::Streaming {
+        let _ = timeout(STEP_TIME_MAX, authorship::recall_destinations(connector)).await;
     }
-    if !config.capture.is_enabled() {
-        let _ = timeout(STEP_TIME_MAX, sample_outboxes(config)).await;
+    if !connector.capture.is_enabled() {
+        let _ = timeout(STEP_TIME_MAX, sample_outboxes(connector)).await;
     }
 }
 
-async fn sample_outboxes(config: &Connector) -> Option<()> {
-    let route = TopicRoute::new(&config.router.topic_regex, &config.router.topic_replacement).ok()?;
-    let control = Control::connect(&config.postgres).await.ok()?;
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await.ok()?;
+async fn sample_outboxes(connector: &Connector) -> Option<()> {
+    let route = TopicRoute::new(&connector.router.topic_regex, &connector.router.topic_replacement).ok()?;
+    let control = Control::connect(&connector.postgres).await.ok()?;
+    let catalog = Catalog::of(control.client(), &connector.tables, &connector.publication).await.ok()?;
     for table in catalog.tables {
         let query = format!(
             "{MONITOR} SELECT DISTINCT route
             FROM (SELECT left({}::text, 1000) AS route FROM {} LIMIT {SAMPLED_ROWS}) sample LIMIT {ROUTES_MAX}",
-            identifier(&config.router.route_by),
+            identifier(&connector.router.route_by),
             table.name().quoted()
         );
         let rows = ask(control.client(), &query).await.ok()?;
         for topic in rows.iter().filter_map(|row| route.topic(row.get(0)?).ok()) {
-            config.status.add_destination(&topic);
+            connector.status.add_destination(&topic);
         }
     }
     Some(())

@@ -96,35 +96,35 @@ pub fn has_anchor(config: &ConnectorConfig) -> bool {
 }
 
 /// A time after which no published event was committed. `None` until the connector has read or stored its anchor.
-pub fn published_until_ms(config: &Connector) -> Option<i64> {
-    config.status.progress().published_until_ms()
+pub fn published_until_ms(connector: &Connector) -> Option<i64> {
+    connector.status.progress().published_until_ms()
 }
 
 /// Lets a connector that has not started yet do without copies for as long as its outbox keeps the rows.
-pub fn prefer_table(config: &Connector) {
-    if recovers(config) {
-        config.status.table_restore().enable();
+pub fn prefer_table(connector: &Connector) {
+    if recovers(connector) {
+        connector.status.table_restore().enable();
     }
 }
 
 /// Whether the next backup needs a copy of the slot.
-pub fn restore_source(config: &Connector) -> RestoreSource {
-    config.status.table_restore().source()
+pub fn restore_source(connector: &Connector) -> RestoreSource {
+    connector.status.table_restore().source()
 }
 
 /// Whether this process has taken the slot and is publishing from it.
-pub fn is_streaming(config: &Connector) -> bool {
-    session(config).is_some()
+pub fn is_streaming(connector: &Connector) -> bool {
+    session(connector).is_some()
 }
 
 /// Copies the slot for backup `number` of `history` (8 hexadecimal digits), and replaces a copy of that name.
 ///
 /// # Errors
 /// This process does not stream from the slot, or PostgreSQL fails. After a timeout, the copy may exist.
-pub async fn copy_slot(config: &Connector, history: &str, number: u64) -> Result<SlotCopy, SlotCopyError> {
-    let (slot, name) = (config.slot.clone(), format!("{}{history}_{number}", prefix(&config.slot)));
+pub async fn copy_slot(connector: &Connector, history: &str, number: u64) -> Result<SlotCopy, SlotCopyError> {
+    let (slot, name) = (connector.slot.clone(), format!("{}{history}_{number}", prefix(&connector.slot)));
     within(TIMEOUT, async {
-        let (control, session, state) = connect_as_holder(config).await?;
+        let (control, session, state) = connect_as_holder(connector).await?;
         drop_if_exists(&control, &slot, &name).await?;
         let copy = "select (lsn - '0/0')::int8 from pg_copy_logical_replication_slot($1::name, $2::name, false)";
         let lsn = control.client().query_one(copy, &[&slot, &name]).await?.try_get::<_, i64>(0)?.cast_unsigned();
@@ -138,17 +138,17 @@ pub async fn copy_slot(config: &Connector, history: &str, number: u64) -> Result
 ///
 /// # Errors
 /// PostgreSQL fails.
-pub async fn list_copies(config: &Connector) -> Result<Vec<RetainedCopy>, SlotCopyError> {
-    let url = session(config).map_or_else(|| config.postgres.clone(), |session| session.url);
-    within(TIMEOUT, async { Ok(read(&Control::connect(&url).await?, &config.slot).await?) }).await
+pub async fn list_copies(connector: &Connector) -> Result<Vec<RetainedCopy>, SlotCopyError> {
+    let url = session(connector).map_or_else(|| connector.postgres.clone(), |session| session.url);
+    within(TIMEOUT, async { Ok(read(&Control::connect(&url).await?, &connector.slot).await?) }).await
 }
 
 /// Drops a copy if it exists.
 ///
 /// # Errors
 /// This process does not stream from the slot, `name` is not a copy's, or PostgreSQL fails.
-pub async fn drop_copy(config: &Connector, name: &str) -> Result<(), SlotCopyError> {
-    within(TIMEOUT, async { drop_if_exists(&connect_as_holder(config).await?.0, &config.slot, name).await }).await
+pub async fn drop_copy(connector: &Connector, name: &str) -> Result<(), SlotCopyError> {
+    within(TIMEOUT, async { drop_if_exists(&connect_as_holder(connector).await?.0, &connector.slot, name).await }).await
 }
 
 pub(crate) async fn read(control: &Control, slot: &str) -> Result<Vec<RetainedCopy>, ControlError> {
@@ -180,16 +180,16 @@ pub fn is_copy_of(slot: &str, name: &str) -> bool {
     parse(slot, name).is_some()
 }
 
-fn session(config: &Connector) -> Option<SlotSession> {
-    config.status.stream().session().filter(|_| config.status.attempt_state() == State::Streaming)
+fn session(connector: &Connector) -> Option<SlotSession> {
+    connector.status.stream().session().filter(|_| connector.status.attempt_state() == State::Streaming)
 }
 
 /// The status may be seconds out of date, and an address may lead to several servers, so the server has to confirm.
-async fn connect_as_holder(config: &Connector) -> Result<(Control, SlotSession, SlotState), SlotCopyError> {
-    let not_streaming = || SlotCopyError::NotStreaming(config.slot.clone());
-    let session = session(config).ok_or_else(not_streaming)?;
+async fn connect_as_holder(connector: &Connector) -> Result<(Control, SlotSession, SlotState), SlotCopyError> {
+    let not_streaming = || SlotCopyError::NotStreaming(connector.slot.clone());
+    let session = session(connector).ok_or_else(not_streaming)?;
     let control = Control::connect(&session.url).await?;
-    let state = slot_state(&control, &config.slot).await?;
+    let state = slot_state(&control, &connector.slot).await?;
     let state = state.filter(|state| state.active_pid == Some(session.walsender_pid)).ok_or_else(not_streaming)?;
     Ok((control, session, state))
 }

@@ -19,13 +19,13 @@ pub struct Pause {
 /// Waits, for at most 2 s, until an at-least-once connector has paused between two transactions with all its records
 /// acknowledged. If it is not streaming or does not pause in time, its last acknowledged position is used.
 /// Other connectors are not paused.
-pub async fn pause(config: &Connector) -> Pause {
-    if config.delivery == Delivery::ExactlyOnce {
+pub async fn pause(connector: &Connector) -> Pause {
+    if connector.delivery == Delivery::ExactlyOnce {
         return Pause { acknowledged: Acknowledged::default(), _guard: None };
     }
-    let stream = config.status.stream();
+    let stream = connector.status.stream();
     let ((paused, has_paused), (guard, resume)) = (oneshot::channel(), oneshot::channel());
-    if is_streaming(config) {
+    if is_streaming(connector) {
         let pausing = async move {
             stream.request_pause(PauseRequest { paused, resume }).await;
             has_paused.await

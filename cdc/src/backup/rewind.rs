@@ -42,14 +42,14 @@ pub enum Rewind {
 ///
 /// # Errors
 /// The slot or the poller's lock is held, the URL leads to another server, or PostgreSQL or the broker fails.
-pub async fn rewind_slot(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
-    if !uses_slot(config) {
-        within(TIMEOUT, require_no_poller(config).boxed()).await?;
-        return Ok(Rewind::Gap(pruning_notice(config, "polls the outbox")));
+pub async fn rewind_slot(connector: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+    if !uses_slot(connector) {
+        within(TIMEOUT, require_no_poller(connector).boxed()).await?;
+        return Ok(Rewind::Gap(pruning_notice(connector, "polls the outbox")));
     }
-    match within(TIMEOUT, rewind(config, copies).boxed()).await? {
+    match within(TIMEOUT, rewind(connector, copies).boxed()).await? {
         // The connector fills the gap from the table, or fails with the reason.
-        Rewind::Gap(_) if copies::recovers(config) => Ok(Rewind::Complete),
+        Rewind::Gap(_) if copies::recovers(connector) => Ok(Rewind::Complete),
         outcome => Ok(outcome),
     }
 }
@@ -70,41 +70,41 @@ async fn require_no_poller(config: &ConnectorConfig) -> Result<(), SlotCopyError
     }
 }
 
-async fn rewind(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
-    let control = Control::connect(&config.postgres).await?;
-    let slot = inactive_slot(&control, &config.slot).await?;
-    let connected = server::connect(control.url(), &config.slot).await;
+async fn rewind(connector: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+    let control = Control::connect(&connector.postgres).await?;
+    let slot = inactive_slot(&control, &connector.slot).await?;
+    let connected = server::connect(control.url(), &connector.slot).await;
     let server = connected.map_err(|error| SlotCopyError::Postgres(causes::text(&error)))?.0;
-    let (progress, former) = restored_progress(config, &server.system_id).await?;
-    let recovers = copies::recovers(config);
+    let (progress, former) = restored_progress(connector, &server.system_id).await?;
+    let recovers = copies::recovers(connector);
     if recovers && let Some(former) = former {
         // The recovery finds out whether this server has replaced that one.
-        return restored_progress(config, &former).await.map(|_| Rewind::Complete);
+        return restored_progress(connector, &former).await.map(|_| Rewind::Complete);
     }
     let (own, foreign): (Vec<_>, Vec<_>) = copies
         .iter()
-        .filter(|copy| copy.slot == config.slot && copies::is_copy_of(&config.slot, &copy.name))
+        .filter(|copy| copy.slot == connector.slot && copies::is_copy_of(&connector.slot, &copy.name))
         .partition(|copy| copy.system_id == server.system_id);
     let copy = find_copy(&control, &own).await?;
-    let other_server = |reason: String| match config.adopt_slot || config.accept_timeline {
-        true => Ok(gap(config, slot.as_ref(), &reason)),
-        false => Err(SlotCopyError::OtherServer { slot: config.slot.clone(), reason }),
+    let other_server = |reason: String| match connector.adopt_slot || connector.accept_timeline {
+        true => Ok(gap(connector, slot.as_ref(), &reason)),
+        false => Err(SlotCopyError::OtherServer { slot: connector.slot.clone(), reason }),
     };
     if let Some(other) = foreign.first().filter(|_| own.is_empty() && progress.is_none()) {
         let (was, is) = (&other.system_id, &server.system_id);
         if recovers {
-            return restored_progress(config, was).await.map(|_| Rewind::Complete);
+            return restored_progress(connector, was).await.map(|_| Rewind::Complete);
         }
         return other_server(format!("the backup is of database system {was}, but the server is system {is}"));
     }
     if let Some(reason) = wrong_address(&control, slot.as_ref().or(copy.as_ref().map(|(_, state)| state))).await? {
         return other_server(reason);
     }
-    let published = match (config.delivery, &progress, &copy) {
+    let published = match (connector.delivery, &progress, &copy) {
         (Delivery::AtLeastOnce, _, Some((copy, _))) => Some(published_at_cut(copy, &server)),
         (Delivery::AtLeastOnce, _, None) => own.iter().map(|copy| published_at_cut(copy, &server)).min(),
         (Delivery::ExactlyOnce, Some(progress), _) => Some(progress.slot_limit()),
-        (Delivery::ExactlyOnce, None, _) => preflight::slot_made_at(&control, &config.source()).await?,
+        (Delivery::ExactlyOnce, None, _) => preflight::slot_made_at(&control, &connector.source()).await?,
     };
     let mut position = slot.as_ref().filter(|slot| !slot.is_lost()).map(|slot| slot.confirmed_flush);
     let is_covered = |position: Option<Lsn>| position.is_some() && position <= published;
@@ -112,21 +112,21 @@ async fn rewind(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotC
         if !is_covered(position) {
             recreate(&control, copy).await?;
             position = Some(Lsn::new(copy.lsn));
-            if config.recovers()
+            if connector.recovers()
                 && let Ok(now) = sample(&control).await
             {
-                DatabaseNote::Claim.store(&control, &config.slot, now.time_ms).await;
+                DatabaseNote::Claim.store(&control, &connector.slot, now.time_ms).await;
             }
         }
-        if config.delivery == Delivery::AtLeastOnce {
-            advance(&control, &config.slot, published_at_cut(copy, &server)).await?;
+        if connector.delivery == Delivery::AtLeastOnce {
+            advance(&control, &connector.slot, published_at_cut(copy, &server)).await?;
         }
         if copy.failover {
-            setup::enable_failover(control.url(), &config.slot).await?;
+            setup::enable_failover(control.url(), &connector.slot).await?;
         }
     }
     if is_covered(position) && progress.is_some_and(|progress| progress.is_read_from_table()) {
-        tracing::warn!("{}", pruning_notice(config, "was in its initial snapshot"));
+        tracing::warn!("{}", pruning_notice(connector, "was in its initial snapshot"));
     }
     let cause = match copy {
         _ if is_covered(position) => return Ok(Rewind::Complete),
@@ -135,7 +135,7 @@ async fn rewind(config: &Connector, copies: &[SlotCopy]) -> Result<Rewind, SlotC
         Some((copy, state)) if state.is_lost() => &format!("its copy {} is invalidated", copy.name),
         Some(_) => "the backup was taken before the connector had stored its start position",
     };
-    Ok(gap(config, slot_state(&control, &config.slot).await?.as_ref(), cause))
+    Ok(gap(connector, slot_state(&control, &connector.slot).await?.as_ref(), cause))
 }
 
 async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState>, SlotCopyError> {
@@ -149,20 +149,20 @@ async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState
 /// Takes the transactional id as a start does, which completes a commit that the cut has interrupted. Returns the
 /// progress, or else the database system that this one may have replaced.
 async fn restored_progress(
-    config: &Connector,
+    connector: &Connector,
     system_id: &str,
 ) -> Result<(Option<Progress>, Option<String>), SlotCopyError> {
-    if config.delivery == Delivery::AtLeastOnce {
+    if connector.delivery == Delivery::AtLeastOnce {
         return Ok((None, None));
     }
-    let source = SourceName { system_id: system_id.to_owned(), slot: config.slot.clone() };
-    let connected = KafkaCluster::of(config).connect(&source).await;
+    let source = SourceName { system_id: system_id.to_owned(), slot: connector.slot.clone() };
+    let connected = KafkaCluster::of(connector).connect(&source).await;
     let mut publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     let progress = publisher.progress().cloned();
-    if config.recovers()
+    if connector.recovers()
         && let Some(progress) = &progress
     {
-        config.status.progress().restored();
+        connector.status.progress().restored();
         let committed = async { publisher.commit(progress).await?.await }.await;
         committed.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
     }

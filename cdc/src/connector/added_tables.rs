@@ -11,17 +11,17 @@ use crate::source::stored::{TransactionIds, widen};
 
 /// Records a gap for each table that the settings have gained since the stored mark, and that has earlier rows. It must
 /// precede [`set_mark`](super::start::set_mark), which forgets the former settings.
-pub(super) async fn report_earlier_rows(config: &Connector) -> Result<(), ControlError> {
-    let progress = config.status.progress();
-    let Some(mark) = progress.mark().filter(|mark| mark.scope != super::start::mark_scope(config)) else {
+pub(super) async fn report_earlier_rows(connector: &Connector) -> Result<(), ControlError> {
+    let progress = connector.status.progress();
+    let Some(mark) = progress.mark().filter(|mark| mark.scope != super::start::mark_scope(connector)) else {
         return Ok(());
     };
     // `pillion dev` republishes such rows by itself.
-    if config.tolerates_missing_columns {
+    if connector.tolerates_missing_columns {
         return Ok(());
     }
-    let control = Control::connect(&config.postgres).await?;
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let control = Control::connect(&connector.postgres).await?;
+    let catalog = Catalog::of(control.client(), &connector.tables, &connector.publication).await?;
     let (anchor, next) = (progress.anchor(), control.next_transaction().await?.cast_unsigned());
 
     for table in &catalog.tables {

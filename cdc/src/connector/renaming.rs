@@ -49,21 +49,21 @@ pub async fn former_connector(config: &ConnectorConfig) -> Result<Option<String>
 }
 
 /// Fails the first start of a connector whose tables another slot has published to the same cluster, or has yet to publish.
-pub(super) async fn check(config: &Connector, cluster: &impl Cluster) -> Result<(), ReplicationError> {
-    if !applies(config) || config.status.snapshot().sessions > 0 {
+pub(super) async fn check(connector: &Connector, cluster: &impl Cluster) -> Result<(), ReplicationError> {
+    if !applies(connector) || connector.status.snapshot().sessions > 0 {
         return Ok(());
     }
-    let control = match Control::connect(&config.postgres).await {
+    let control = match Control::connect(&connector.postgres).await {
         // It has no slots, and the source decides whether to wait for it.
         Err(error) if error.is_missing_database() => return Ok(()),
         connected => connected.map_err(of_control)?,
     };
-    let slots = read_slots(&control, config).await.map_err(of_control)?;
+    let slots = read_slots(&control, connector).await.map_err(of_control)?;
     let has_progress = async |slot: &str| {
-        if config.delivery == Delivery::AtLeastOnce {
+        if connector.delivery == Delivery::AtLeastOnce {
             return Ok(slots.iter().any(|it| it.name == slot));
         }
-        let system_id = system_id(&control, config).await.map_err(of_control)?;
+        let system_id = system_id(&control, connector).await.map_err(of_control)?;
         match cluster.stored_progress(&SourceName { system_id, slot: slot.to_owned() }).await {
             Ok(progress) => Ok(progress.is_some()),
             // The ACLs may hide another connector's progress.
@@ -73,14 +73,15 @@ pub(super) async fn check(config: &Connector, cluster: &impl Cluster) -> Result<
     };
     // An active slot may be the former process's in a rolling update, or a neighbour's that reads only some of its tables.
     let may_be_former = |slot: &&Slot| !slot.is_active || !(slot.has_new_publication || slot.is_for_all_tables);
-    let lacks_default_slot = !config.deployment.has_named_slot && slots.iter().all(|slot| slot.name != config.slot);
+    let lacks_default_slot =
+        !connector.deployment.has_named_slot && slots.iter().all(|slot| slot.name != connector.slot);
     for slot in slots.iter().filter(may_be_former) {
         let has_never_run = lacks_default_slot && slot.is_unread_default;
-        if let Some(refusal) = slot.refusal(config)
-            && (slot.name == config.slot
-                || (!has_progress(&config.slot).await? && (has_never_run || has_progress(&slot.name).await?)))
+        if let Some(refusal) = slot.refusal(connector)
+            && (slot.name == connector.slot
+                || (!has_progress(&connector.slot).await? && (has_never_run || has_progress(&slot.name).await?)))
             // A neighbour may have started meanwhile.
-            && read_slots(&control, config).await.map_err(of_control)?.iter().filter(may_be_former).any(|it| it.name == slot.name)
+            && read_slots(&control, connector).await.map_err(of_control)?.iter().filter(may_be_former).any(|it| it.name == slot.name)
         {
             return Err(ReplicationError::Halted(refusal));
         }

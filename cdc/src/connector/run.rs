@@ -37,7 +37,7 @@ const REFUSED_SESSIONS_MAX: u32 = 2;
 
 /// What lasts longer than a session.
 struct Engine<'a, S: ReplicationSource, C: Cluster> {
-    config: Connector,
+    connector: Connector,
     source: S,
     cluster: &'a C,
     cancelled: CancellationToken,
@@ -72,16 +72,16 @@ struct TakenOver<P> {
 }
 
 pub(super) async fn run<S: ReplicationSource, C: Cluster>(
-    mut config: Connector,
+    mut connector: Connector,
     source: S,
     cluster: &C,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
-    config.capture.record_bytes_max = config.record_bytes_max();
-    let router = config.new_router().map_err(|error| ConnectorError::Config(vec![error.into()]))?;
-    let status = config.status.clone();
+    connector.capture.record_bytes_max = connector.record_bytes_max();
+    let router = connector.new_router().map_err(|error| ConnectorError::Config(vec![error.into()]))?;
+    let status = connector.status.clone();
     let mut engine = Engine {
-        config,
+        connector,
         source,
         cluster,
         cancelled,
@@ -98,7 +98,7 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
         has_reconsidered: false,
     };
     let mut result = engine.sessions(&router).await;
-    if engine.config.capture.is_enabled() {
+    if engine.connector.capture.is_enabled() {
         result = result.map_err(ConnectorError::for_tables);
     }
     if let Some((publisher, _)) = engine.publisher.take() {
@@ -113,10 +113,10 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
 
 impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     async fn sessions(&mut self, router: &Router) -> Result<(), ConnectorError> {
-        let name = self.config.deployment.connector_name.as_deref();
-        let relay = Relay::new(name, &self.config.client_id, &self.config.bootstrap_servers);
-        let config = self.config.clone();
-        let via = Via { config: &config, router, relay: &relay };
+        let name = self.connector.deployment.connector_name.as_deref();
+        let relay = Relay::new(name, &self.connector.client_id, &self.connector.bootstrap_servers);
+        let connector = self.connector.clone();
+        let via = Via { connector: &connector, router, relay: &relay };
         let mut refusals = Refusals::default();
         while self.session(&via, &mut refusals).await? {}
         Ok(())
@@ -141,26 +141,26 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             Err(error) => return self.reconsider(error, session, &server).await,
         };
         self.has_reconsidered = false;
-        session.allow(start::choices(&self.config), has_predecessor);
+        session.allow(start::choices(&self.connector), has_predecessor);
         // A row of our own says more than the former owner's position does.
         let is_first = published.commit_lsn == Lsn::ZERO;
-        if let Some(row_lsn) = self.config.slot_start_lsn.filter(|_| is_first && self.published_to.is_none()) {
+        if let Some(row_lsn) = self.connector.slot_start_lsn.filter(|_| is_first && self.published_to.is_none()) {
             publisher.close().await;
             return self.find_former_row(session, &server, row_lsn).await;
         }
         // A poller finds the rows of an added table by itself.
         if database.is_none()
-            && let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.config)).await
+            && let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.connector)).await
         {
             session.close().await;
             publisher.close().await;
             return self.session_ended(ReplicationError::Lost(error.into())).await.map(|()| true);
         }
         let beginning = self.beginning(&server, publisher.progress(), &published);
-        start::set_mark(&self.config, &server, publisher.progress(), &published);
-        self.config.status.update_restore_source(&published);
-        self.config.status.set_state(State::Streaming);
-        self.config.status.add_session();
+        start::set_mark(&self.connector, &server, publisher.progress(), &published);
+        self.connector.status.update_restore_source(&published);
+        self.connector.status.set_state(State::Streaming);
+        self.connector.status.add_session();
         let mut stream = Stream::start(via, (session, beginning), (&mut publisher, &mut self.broker), refusals);
         let ended = stream.run(&self.cancelled).await;
         pace::set_behind(false);
@@ -180,7 +180,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
                 ReplicationError::Restart => session.close().await,
                 _ => drop(session),
             }
-            let kept = (self.config.delivery == Delivery::ExactlyOnce).then_some(committed);
+            let kept = (self.connector.delivery == Delivery::ExactlyOnce).then_some(committed);
             self.publisher = Some((publisher, kept));
             self.session_ended(error).await?;
             return Ok(true);
@@ -192,7 +192,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
 
     /// The position at which a session's stream begins. `stored` is the cluster's progress record.
     fn beginning(&self, server: &ServerIdentity, stored: Option<&Progress>, published: &Progress) -> Beginning {
-        let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
+        let (confirmed, may_adopt) = (server.slot.confirmed, self.connector.adopt_slot && !server.slot.is_pending);
         Beginning {
             confirmed,
             opened_lsn: server.flush_lsn,
@@ -204,10 +204,14 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
 
     /// Notes a session whose stream agreed with its start position.
     fn started(&mut self, has_committed: bool) {
-        self.config.status.reach_start_stage(if has_committed { StartStage::Committed } else { StartStage::Verified });
+        self.connector.status.reach_start_stage(if has_committed {
+            StartStage::Committed
+        } else {
+            StartStage::Verified
+        });
         if has_committed {
             // The operator allowed these for the situation at the start, not for a later contradiction.
-            (self.config.adopt_slot, self.config.accept_timeline, self.diverged) = (false, false, None);
+            (self.connector.adopt_slot, self.connector.accept_timeline, self.diverged) = (false, false, None);
         }
     }
 
@@ -241,7 +245,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     ) -> Result<bool, ConnectorError> {
         match ended {
             Ended::Cancelled => return Ok(false),
-            Ended::Fatal(ConnectorError::OtherHistory(divergence)) if self.config.accept_timeline => {
+            Ended::Fatal(ConnectorError::OtherHistory(divergence)) if self.connector.accept_timeline => {
                 tracing::warn!("{divergence}; resuming from the slot's position (accept.timeline=true)");
                 self.diverged = Some(committed);
             }
@@ -260,7 +264,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
 
     /// Whether a refused row ends everything as things stand: without transactions the rows before it are published.
     fn stops_at_once(&self) -> bool {
-        self.config.delivery == Delivery::AtLeastOnce && self.config.on_error == OnError::Stop
+        self.connector.delivery == Delivery::AtLeastOnce && self.connector.on_error == OnError::Stop
     }
 
     /// Where the next session starts. Exactly once it starts at the slot, so that what comes again can be held against
@@ -268,7 +272,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     fn remember(&mut self, server: &ServerIdentity, committed: &Progress) {
         self.table_state = committed.table_state().and(committed.snapshot.clone());
         let confirmed = committed.end_lsn;
-        if confirmed > Lsn::ZERO && self.config.delivery == Delivery::AtLeastOnce {
+        if confirmed > Lsn::ZERO && self.connector.delivery == Delivery::AtLeastOnce {
             let ServerIdentity { system_id, timeline, .. } = server.clone();
             self.resume = Some(Resume { system_id, timeline, confirmed });
         }
@@ -280,13 +284,13 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     /// `None` when cancelled.
     async fn open_session(&mut self) -> Result<Option<(ServerIdentity, S::Session)>, ConnectorError> {
         loop {
-            self.config.status.lineage().begin_session();
+            self.connector.status.lineage().begin_session();
             let is_restart = std::mem::take(&mut self.is_restarting);
             if !is_restart {
-                self.config.status.set_state(State::WaitingForPostgres);
+                self.connector.status.set_state(State::WaitingForPostgres);
             }
             let cancelled = self.cancelled.clone();
-            let checking = Box::pin(super::renaming::check(&self.config, self.cluster));
+            let checking = Box::pin(super::renaming::check(&self.connector, self.cluster));
             let opened = match cancelled.run_until_cancelled(checking).await {
                 None => return Ok(None),
                 Some(Err(error)) => Err(error),
@@ -336,9 +340,9 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
 
     async fn wait_for_postgres(&mut self, error: &ReplicationError) {
         let reason = causes::text(error);
-        self.config.status.lineage().set(Lineage::Unclear);
-        self.config.status.set_state(State::WaitingForPostgres);
-        self.config.status.set_error(&reason);
+        self.connector.status.lineage().set(Lineage::Unclear);
+        self.connector.status.set_state(State::WaitingForPostgres);
+        self.connector.status.set_error(&reason);
         let delay = self.postgres.failed(reason);
         self.pause(delay).await;
     }
@@ -346,14 +350,14 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     /// Another connector has the slot. This one takes over when that is gone.
     async fn stand_by(&mut self, error: &ReplicationError) {
         let reason = causes::text(error);
-        self.config.status.set_state(State::Standby);
-        self.config.status.set_pending(0);
-        self.config.status.set_error(&reason);
+        self.connector.status.set_state(State::Standby);
+        self.connector.status.set_pending(0);
+        self.connector.status.set_error(&reason);
         let delay = self.postgres.failed(reason);
         let cancelled = self.cancelled.clone();
         let trusting = async {
             tokio::time::sleep(HOLDER_TRUST_TIME).await;
-            self.config.status.lineage().set(Lineage::CheckedElsewhere);
+            self.connector.status.lineage().set(Lineage::CheckedElsewhere);
             std::future::pending().await
         };
         tokio::select! {
@@ -374,7 +378,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             return Ok(Some(publisher));
         }
         loop {
-            self.config.status.set_state(State::WaitingForBroker);
+            self.connector.status.set_state(State::WaitingForBroker);
             let Some(connected) = self.try_connect(source).await else { return Ok(None) };
             match connected {
                 Ok(publisher) => return Ok(Some((publisher, None))),
@@ -392,8 +396,8 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             connected = &mut connecting => return Some(connected),
             () = tokio::time::sleep(SILENCE_MAX), if !self.broker.has_said() => {}
         }
-        tracing::warn!(servers = self.config.bootstrap_servers.join(","), "the broker has not responded yet");
-        self.config.status.set_error("the broker has not responded yet");
+        tracing::warn!(servers = self.connector.bootstrap_servers.join(","), "the broker has not responded yet");
+        self.connector.status.set_error("the broker has not responded yet");
         tokio::select! {
             () = self.cancelled.cancelled() => None,
             connected = connecting => Some(connected),
@@ -406,8 +410,8 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         }
         self.cluster.note_failure(&error);
         let reason = causes::text(&error);
-        self.config.status.set_state(State::WaitingForBroker);
-        self.config.status.set_error(&reason);
+        self.connector.status.set_state(State::WaitingForBroker);
+        self.connector.status.set_error(&reason);
         let delay = self.broker.failed(reason);
         self.pause(delay).await;
         Ok(())
@@ -431,7 +435,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         database: Option<u32>,
     ) -> Result<Option<TakenOver<C::Publisher>>, ConnectorError> {
         server.slot.is_new |= self.unused_slot == Some(server.slot.confirmed);
-        let shared = SourceName { system_id: server.system_id.clone(), slot: self.config.slot.clone() };
+        let shared = SourceName { system_id: server.system_id.clone(), slot: self.connector.slot.clone() };
         let Some(mut name) = self.source_name(&shared, database).await? else { return Ok(None) };
         loop {
             server.system_id.clone_from(&name.system_id);
@@ -472,7 +476,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     ) -> Result<Option<SourceName>, ConnectorError> {
         let Some(database) = database else { return Ok(Some(shared.clone())) };
         loop {
-            self.config.status.set_state(State::WaitingForBroker);
+            self.connector.status.set_state(State::WaitingForBroker);
             match self.cancelled.run_until_cancelled(identity::choose_name(self.cluster, shared, database)).await {
                 None => return Ok(None),
                 Some(Ok(name)) => return Ok(Some(name)),
@@ -491,24 +495,24 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
     ) -> Result<Progress, ConnectorError> {
         // Hidden columns stay hidden even if the operator discards the progress.
         if let Some(state) = progress.and_then(Progress::table_state).and_then(snapshot::State::decode) {
-            self.config.capture.restore_selected_columns(state.selected_columns());
+            self.connector.capture.restore_selected_columns(state.selected_columns());
         }
-        let mut published = if self.config.delivery == Delivery::AtLeastOnce {
+        let mut published = if self.connector.delivery == Delivery::AtLeastOnce {
             let end_lsn = self.resume.as_ref().map_or(Lsn::ZERO, |resume| resume.position(server));
             Progress { snapshot: self.table_state.clone(), ..Progress::up_to(server, end_lsn) }
         } else {
-            start::same_capture(&self.config, progress).map_err(|error| ConnectorError::Config(vec![error]))?;
-            let published = start::start_position(&self.config, server, name, progress, other_system)?;
+            start::same_capture(&self.connector, progress).map_err(|error| ConnectorError::Config(vec![error]))?;
+            let published = start::start_position(&self.connector, server, name, progress, other_system)?;
             let has_diverged = self.diverged.as_ref() == Some(&published);
-            if let Some(cause) = start::accepted_gap(&self.config, server, name, progress, other_system) {
-                self.config.status.progress().skipped(cause);
+            if let Some(cause) = start::accepted_gap(&self.connector, server, name, progress, other_system) {
+                self.connector.status.progress().skipped(cause);
             } else if has_diverged {
                 let cause = format!("the server lacks rows that were published before {}", published.end_lsn);
-                self.config.status.progress().diverged(cause);
+                self.connector.status.progress().diverged(cause);
             }
             if has_diverged { Progress::up_to(server, server.slot.confirmed) } else { published }
         };
-        if self.config.capture.is_enabled() && published.table_state().is_none() {
+        if self.connector.capture.is_enabled() && published.table_state().is_none() {
             published.set_table_state("");
         }
         Ok(published)
@@ -522,7 +526,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         server: &ServerIdentity,
     ) -> Result<bool, ConnectorError> {
         let may_be_unused = matches!(error, ConnectorError::Start(StartError::NoProgress { .. }))
-            && self.config.source_options.snapshot == SnapshotMode::Never;
+            && self.connector.source_options.snapshot == SnapshotMode::Never;
         // Once: a walsender that always fails must not hide the error.
         let is_first_doubt = !std::mem::replace(&mut self.has_reconsidered, true);
         let is_unused = async {
@@ -530,7 +534,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
                 // Otherwise another connector may have published since `server` was read.
                 session.check_held().await?;
             }
-            Ok(may_be_unused && former_owner::has_none(&mut session, server, &self.config.slot).await?)
+            Ok(may_be_unused && former_owner::has_none(&mut session, server, &self.connector.slot).await?)
         };
         let is_unused = self.cancelled.run_until_cancelled(is_unused).await;
         session.close().await;

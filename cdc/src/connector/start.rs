@@ -86,19 +86,27 @@ pub(crate) fn accepted_gap(
 }
 
 /// Keeps the mark if a session that starts at `published` continues exactly where `stored` ended, or else begins a new one.
-pub(crate) fn set_mark(config: &Connector, server: &ServerIdentity, stored: Option<&Progress>, published: &Progress) {
-    let headers = config.status.progress();
-    if config.on_error == OnError::Skip || config.delivery == Delivery::AtLeastOnce || config.capture.is_enabled() {
+pub(crate) fn set_mark(
+    connector: &Connector,
+    server: &ServerIdentity,
+    stored: Option<&Progress>,
+    published: &Progress,
+) {
+    let headers = connector.status.progress();
+    if connector.on_error == OnError::Skip
+        || connector.delivery == Delivery::AtLeastOnce
+        || connector.capture.is_enabled()
+    {
         return headers.started_without_mark();
     }
 
     // Without these settings, a gap fails the start.
-    let is_continuous = !(config.adopt_slot || config.accept_timeline) || stored == Some(published);
-    let source = &config.source_options;
+    let is_continuous = !(connector.adopt_slot || connector.accept_timeline) || stored == Some(published);
+    let source = &connector.source_options;
     let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
     let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
     let new_mark =
-        Mark { since: server.slot.first_transaction, covers_all, scope: mark_scope(config), ..Mark::default() };
+        Mark { since: server.slot.first_transaction, covers_all, scope: mark_scope(connector), ..Mark::default() };
     headers.started(new_mark, is_continuous);
 }
 

@@ -70,7 +70,7 @@ struct Running {
     cancelled: CancellationToken,
     record: Arc<Mutex<Record>>,
     cluster: ScriptedCluster,
-    config: Connector,
+    connector: Connector,
 }
 
 fn start(
@@ -127,7 +127,7 @@ async fn rows_are_published_in_order_and_confirmed_at_the_end_of_their_transacti
     assert_eq!(running.stored(), ["a", "b", "c"]);
     assert_eq!(*running.cluster.topics.lock(), ["outbox.event.order"], "made once");
     assert_eq!(running.cluster.stored.lock()[0].timestamp_ms, 5);
-    let status = running.config.status.snapshot();
+    let status = running.connector.status.snapshot();
     assert_eq!((status.rows_published, status.confirmed_lsn), (3, Lsn::new(21)));
     let record = Arc::clone(&running.record);
     running.stop().await.unwrap();
@@ -230,7 +230,7 @@ async fn poison_rows_are_left_out_if_asked() {
     let running = start(vec![Ok(steps)], &verdicts, |config| config.on_error = OnError::Skip);
     running.until(|running| running.confirmed() == Some(31)).await;
     assert_eq!(running.stored(), ["a", "d"]);
-    assert_eq!(running.config.status.snapshot().rows_skipped, 2);
+    assert_eq!(running.connector.status.snapshot().rows_skipped, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -336,10 +336,10 @@ async fn what_will_not_pass_stops_at_once() {
 }
 
 fn spawn(
-    config: Connector,
+    connector: Connector,
     source: crate::source::scripted::ScriptedSource,
     cluster: crate::publish::scripted::ScriptedCluster,
     cancelled: CancellationToken,
 ) -> tokio::task::JoinHandle<Result<(), ConnectorError>> {
-    tokio::spawn(async move { run::run(config, source, &cluster, cancelled).await })
+    tokio::spawn(async move { run::run(connector, source, &cluster, cancelled).await })
 }

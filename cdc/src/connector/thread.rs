@@ -23,42 +23,42 @@ use crate::publish::KafkaCluster;
 const STACK_BYTES: usize = 8 << 20;
 
 /// [`Connector::run_on_thread`].
-pub(super) async fn run(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
-    suspension::supervise(config, cancelled).await
+pub(super) async fn run(connector: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    suspension::supervise(connector, cancelled).await
 }
 
 /// Runs the connector until it is cancelled, or until it fails with `on.failure=stop`.
-async fn run_until_ended(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
-    match config.on_failure {
-        OnFailure::Stop => attempt(config, &cancelled).await,
+async fn run_until_ended(connector: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    match connector.on_failure {
+        OnFailure::Stop => attempt(connector, &cancelled).await,
         OnFailure::Pause => {
-            Box::pin(pause::supervise(config, cancelled)).await;
+            Box::pin(pause::supervise(connector, cancelled)).await;
             Ok(())
         }
     }
 }
 
 /// Runs the connector once. Its event loop ends with it, so a failed attempt leaves no task or connection behind.
-async fn attempt(config: Connector, cancelled: &CancellationToken) -> Result<(), ConnectorError> {
+async fn attempt(connector: Connector, cancelled: &CancellationToken) -> Result<(), ConnectorError> {
     let cancelled = cancelled.child_token();
     let _cancels = cancelled.clone().drop_guard();
-    let end = start(config, cancelled)?;
+    let end = start(connector, cancelled)?;
     end.await.unwrap_or_else(|_| Err(ConnectorError::Thread("panicked; see the log for details".to_owned())))
 }
 
 /// Not `async`: so the connector is compiled with this crate, and as that is optimised, not with whoever awaits it.
 fn start(
-    config: Connector,
+    connector: Connector,
     cancelled: CancellationToken,
 ) -> Result<oneshot::Receiver<Result<(), ConnectorError>>, ConnectorError> {
     let (ended, end) = oneshot::channel();
     let dispatch = tracing::dispatcher::get_default(Clone::clone);
-    let is_unix_socket = config.postgres.is_unix_socket();
+    let is_unix_socket = connector.postgres.is_unix_socket();
     let work = async move {
-        let cluster = KafkaCluster::of(&config);
-        let outcome = config.clone().publish(cluster, cancelled.clone()).await;
+        let cluster = KafkaCluster::of(&connector);
+        let outcome = connector.clone().publish(cluster, cancelled.clone()).await;
         if let Err(error) = &outcome {
-            cancelled.run_until_cancelled(Box::pin(rewind::examine(&config, error))).await;
+            cancelled.run_until_cancelled(Box::pin(rewind::examine(&connector, error))).await;
         }
         outcome
     };

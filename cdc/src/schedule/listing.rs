@@ -40,19 +40,19 @@ pub struct Timer {
 ///
 /// # Errors
 /// If a table cannot be read.
-pub async fn timers(config: &Connector, key: &str, limit: usize) -> Result<Vec<Timer>, String> {
-    let tables = config.status.schedule_tables();
+pub async fn timers(connector: &Connector, key: &str, limit: usize) -> Result<Vec<Timer>, String> {
+    let tables = connector.status.schedule_tables();
     if tables.is_empty() {
         return Ok(Vec::new());
     }
-    let route = TopicRoute::new(&config.router.topic_regex, &config.router.topic_replacement).map_err(reason)?;
-    let control = Control::connect(&config.postgres).await.map_err(reason)?;
+    let route = TopicRoute::new(&connector.router.topic_regex, &connector.router.topic_replacement).map_err(reason)?;
+    let control = Control::connect(&connector.postgres).await.map_err(reason)?;
     let mut timers = Vec::new();
     for status in tables.into_iter().filter(|status| !super::unconfigured::is_refused(status)) {
-        if config.schedule.is_optional && !exists(control.client(), &status.table).await? {
+        if connector.schedule.is_optional && !exists(control.client(), &status.table).await? {
             continue;
         }
-        for row in ask(control.client(), &query(config, &status.table, key, limit)).await.map_err(reason)? {
+        for row in ask(control.client(), &query(connector, &status.table, key, limit)).await.map_err(reason)? {
             let mut timer: Timer = serde_json::from_str(row.get(0).unwrap_or_default()).map_err(reason)?;
             timer.topic = timer.topic.and_then(|value| Some(route.topic(&value).ok()?.to_string()));
             timers.push(timer);

@@ -31,15 +31,15 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const STATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs until it is dropped, which is safe at any time. Without `schedule.table`, it only warns of a forgotten table.
-pub(crate) fn run(config: &Connector) -> BoxFuture<'static, Infallible> {
-    let Some(table) = config.schedule.table.clone() else { return Box::pin(unconfigured::watch(config.clone())) };
-    let first = Scheduler::new(table, config.clone());
-    config.status.set_schedule(vec![first.status.clone()]);
-    Box::pin(run_all(config.clone(), vec![first]))
+pub(crate) fn run(connector: &Connector) -> BoxFuture<'static, Infallible> {
+    let Some(table) = connector.schedule.table.clone() else { return Box::pin(unconfigured::watch(connector.clone())) };
+    let first = Scheduler::new(table, connector.clone());
+    connector.status.set_schedule(vec![first.status.clone()]);
+    Box::pin(run_all(connector.clone(), vec![first]))
 }
 
 /// The tables take turns on one connection. The first is `schedule.table`, and the others are found by their comments.
-async fn run_all(config: Connector, mut all: Vec<Scheduler>) -> Infallible {
+async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> Infallible {
     let (mut connection, mut search_at, mut searched) = (None, Instant::now(), None);
     loop {
         for scheduler in &mut all {
@@ -47,20 +47,21 @@ async fn run_all(config: Connector, mut all: Vec<Scheduler>) -> Infallible {
                 scheduler.take_turn(&mut connection).await;
             }
         }
-        config.status.set_schedule(all.iter().map(|it| it.status.clone()).collect());
+        connector.status.set_schedule(all.iter().map(|it| it.status.clone()).collect());
         let may_differ = searched.is_none() || searched != all[0].quiet;
-        if Instant::now() >= search_at && may_differ && config.status.not_publishing().is_none() {
+        if Instant::now() >= search_at && may_differ && connector.status.not_publishing().is_none() {
             let search = async {
-                let control = connected(connection.take(), &config).await.ok()?;
-                unconfigured::further_tables(connection.insert(control).client(), &config).await
+                let control = connected(connection.take(), &connector).await.ok()?;
+                unconfigured::further_tables(connection.insert(control).client(), &connector).await
             };
             if let Ok(Some(found)) = timeout(TIMERS.deadline, search).await {
                 searched = all[0].quiet;
                 let mut known = all.split_off(1);
                 all.extend(found.into_iter().map(|(table, own)| {
-                    let is_same = |it: &mut Scheduler| it.status.table == table && it.config.schedule == own.schedule;
+                    let is_same =
+                        |it: &mut Scheduler| it.status.table == table && it.connector.schedule == own.schedule;
                     let same = known.extract_if(.., is_same).next();
-                    same.unwrap_or_else(|| Scheduler::new(table, Connector { config: own, ..config.clone() }))
+                    same.unwrap_or_else(|| Scheduler::new(table, Connector { config: own, ..connector.clone() }))
                 }));
             }
             search_at = Instant::now() + SEARCH_INTERVAL;
@@ -77,7 +78,7 @@ async fn connected(connection: Option<Control>, config: &ConnectorConfig) -> Res
 }
 
 struct Scheduler {
-    config: Connector,
+    connector: Connector,
     status: ScheduleStatus,
     destination: Destination,
     plan: Option<Plan>,
@@ -98,11 +99,11 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(table: TableName, config: Connector) -> Self {
+    fn new(table: TableName, connector: Connector) -> Self {
         let now = Instant::now();
         Self {
-            destination: Destination::new(&config),
-            config,
+            destination: Destination::new(&connector),
+            connector,
             status: ScheduleStatus::new(table),
             plan: None,
             backoff: Backoff::default(),
@@ -127,13 +128,13 @@ impl Scheduler {
         if let Err(error) = timeout(TIMERS.deadline, self.step(connection)).await.unwrap_or_else(silent) {
             let reason = reason(&error);
             // A connector that is not publishing has logged its own reason.
-            if self.config.status.not_publishing().is_none() && self.backoff.should_log(&reason) {
+            if self.connector.status.not_publishing().is_none() && self.backoff.should_log(&reason) {
                 tracing::warn!(table = %self.status.table, reason, "scheduled events are not being released");
             }
             let retry_at = Instant::now() + self.backoff.next_delay(RETRY_DELAY, RETRY_DELAY);
             (self.status.error, self.limit, self.quiet) = (Some(reason), 1, None);
             (self.release_at, self.count_at) = (retry_at, retry_at);
-            if self.config.status.not_publishing().is_some() {
+            if self.connector.status.not_publishing().is_some() {
                 self.peers.restart();
             }
         } else {
@@ -143,8 +144,8 @@ impl Scheduler {
 
     /// The connection is kept only after a success: the next one may reach another server.
     async fn step(&mut self, connection: &mut Option<Control>) -> Result<(), ScheduleError> {
-        unconfigured::check_owner(&self.status.table, &self.config)?;
-        let control = connected(connection.take(), &self.config).await?;
+        unconfigured::check_owner(&self.status.table, &self.connector)?;
+        let control = connected(connection.take(), &self.connector).await?;
         let (client, started) = (control.client(), Instant::now());
         let released = if started >= self.release_at { self.release_if_publishing(client).await } else { Ok(()) };
         let counted = if started >= self.count_at { self.count(client).await } else { Ok(()) };
@@ -154,14 +155,14 @@ impl Scheduler {
     }
 
     async fn release_if_publishing(&mut self, client: &Client) -> Result<(), ScheduleError> {
-        let (started, poll_interval) = (Instant::now(), self.config.schedule.poll_interval);
-        let (quiet, position) = (self.quiet.take(), self.config.status.source().received());
-        if let Some(reason) = self.config.status.not_publishing() {
+        let (started, poll_interval) = (Instant::now(), self.connector.schedule.poll_interval);
+        let (quiet, position) = (self.quiet.take(), self.connector.status.source().received());
+        if let Some(reason) = self.connector.status.not_publishing() {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
             self.peers.restart();
             return Ok(());
         }
-        self.status.awaited_connector = self.peers.awaited(&self.config.status).map(str::to_owned);
+        self.status.awaited_connector = self.peers.awaited(&self.connector.status).map(str::to_owned);
         if self.status.awaited_connector.is_some() {
             (self.status.error, self.release_at) = (None, started + STATE_INTERVAL);
             return Ok(());
@@ -177,10 +178,10 @@ impl Scheduler {
             self.retry_deferred(client).await?;
         }
         let released = self.release_waiting(client).await?;
-        if self.config.source_options.mode != SourceMode::Polling {
+        if self.connector.source_options.mode != SourceMode::Polling {
             self.quiet = Quiet::after(&released, position, Instant::now());
         }
-        self.config.status.add_released(released.events);
+        self.connector.status.add_released(released.events);
         self.status.released += released.events;
         (self.status.error, self.limit) = (None, BATCH_MAX.min(self.limit * 2));
         if !released.has_more {
@@ -215,7 +216,7 @@ impl Scheduler {
             self.deferred_at = Instant::now() + RETRY_DELAY.max(started.elapsed() * 10);
         }
         let Released { events, has_more, last_failed, .. } = released?;
-        self.config.status.add_released(events);
+        self.connector.status.add_released(events);
         self.deferred_after = if has_more { last_failed.unwrap_or(self.deferred_after) } else { 0 };
         Ok(())
     }
@@ -223,20 +224,20 @@ impl Scheduler {
     async fn release(&mut self, client: &Client, rows: Rows) -> Result<Released, ScheduleError> {
         // A failure with an older plan is not reported: a new plan fixes it, explains it or repeats it.
         if let Some(plan) = self.plan.take()
-            && let Ok(released) = release::run(client, &self.config, &plan, rows, self.limit).await
+            && let Ok(released) = release::run(client, &self.connector, &plan, rows, self.limit).await
         {
             self.plan = Some(plan);
             return Ok(released);
         }
         let missing = "select where to_regclass($1) is null";
-        if self.config.schedule.is_optional
+        if self.connector.schedule.is_optional
             && client.query_opt(missing, &[&self.status.table.quoted()]).await?.is_some()
         {
             return Ok(Released::default());
         }
-        let plan = Plan::load(client, &self.config, &self.status.table, &mut self.destination).await?;
+        let plan = Plan::load(client, &self.connector, &self.status.table, &mut self.destination).await?;
         release::requeue_deferred(client, &plan).await?;
-        let released = release::run(client, &self.config, &plan, rows, self.limit).await?;
+        let released = release::run(client, &self.connector, &plan, rows, self.limit).await?;
         for warning in &plan.warnings {
             tracing::warn!(reason = warning, "the table of scheduled events needs attention");
         }
@@ -250,7 +251,7 @@ impl Scheduler {
             return Ok(());
         }
         let failed_before = self.status.failed;
-        let counted = report::count(client, &self.config, &mut self.status).await;
+        let counted = report::count(client, &self.connector, &mut self.status).await;
         self.count_at = Instant::now() + COUNT_INTERVAL;
         if self.status.failed > failed_before {
             tracing::warn!(reason = report::rejections(&self.status), "scheduled events have failed");

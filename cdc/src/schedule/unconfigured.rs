@@ -20,13 +20,13 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const UNTRUSTED: &str = "an isolated service owns";
 
 /// Logs such a table once the connector publishes, and then at intervals. It holds no connection in between.
-pub(super) async fn watch(config: Connector) -> Infallible {
-    while !config.capture.is_enabled() {
+pub(super) async fn watch(connector: Connector) -> Infallible {
+    while !connector.capture.is_enabled() {
         sleep(STATE_INTERVAL).await;
-        if config.status.not_publishing().is_some() {
+        if connector.status.not_publishing().is_some() {
             continue;
         }
-        let check = async { find(Control::connect(&config.postgres).await.ok()?.client(), &config).await?.error };
+        let check = async { find(Control::connect(&connector.postgres).await.ok()?.client(), &connector).await?.error };
         if let Ok(Some(reason)) = timeout(CHECK_TIMEOUT, check).await {
             tracing::warn!(reason, "scheduled events are not being released");
         }

@@ -51,15 +51,15 @@ impl History {
 
 impl Senders {
     /// Adds a connector, unless it stores no progress by which it could notice a rewind.
-    pub fn add(&mut self, name: &str, config: &Connector) {
-        if !config.capture.is_enabled() {
-            let retention = config.outbox_retention.unwrap_or(Duration::MAX);
+    pub fn add(&mut self, name: &str, connector: &Connector) {
+        if !connector.capture.is_enabled() {
+            let retention = connector.outbox_retention.unwrap_or(Duration::MAX);
             self.outbox_retention = self.outbox_retention.max(Some(retention));
         }
-        if config.delivery == Delivery::ExactlyOnce {
-            config.status.lineage().watch();
-            self.skips_undone |= config.recovery.skips_undone && !config.capture.is_enabled();
-            self.watched.push((name.to_owned(), config.status.clone()));
+        if connector.delivery == Delivery::ExactlyOnce {
+            connector.status.lineage().watch();
+            self.skips_undone |= connector.recovery.skips_undone && !connector.capture.is_enabled();
+            self.watched.push((name.to_owned(), connector.status.clone()));
         }
     }
 

@@ -57,8 +57,8 @@ enum Subject {
 
 impl StartCondition {
     /// Its slot keeps the events, and the tables that it creates exist.
-    pub fn of_connector(name: &str, config: &Connector) -> Self {
-        Self::new(Subject::Connector { name: name.to_owned(), config: Box::new(config.clone()) })
+    pub fn of_connector(name: &str, connector: &Connector) -> Self {
+        Self::new(Subject::Connector { name: name.to_owned(), config: Box::new(connector.clone()) })
     }
 
     /// The tables that it creates exist.

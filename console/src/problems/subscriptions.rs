@@ -79,9 +79,9 @@ pub(super) fn check(
 
 fn published_topics(watched: &Watched) -> Vec<String> {
     let mut topics = Vec::new();
-    for WatchedConnector { handle: config, .. } in watched.connectors() {
-        let has_events = |topic: &String| *topic != config.dead_letter_topic && !topic.starts_with("__");
-        topics.extend(config.status.destinations().into_iter().filter(has_events));
+    for WatchedConnector { handle: connector, .. } in watched.connectors() {
+        let has_events = |topic: &String| *topic != connector.dead_letter_topic && !topic.starts_with("__");
+        topics.extend(connector.status.destinations().into_iter().filter(has_events));
     }
     topics
 }

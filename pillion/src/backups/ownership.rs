@@ -50,7 +50,7 @@ impl Databases {
 
     /// A number that changes whenever a connector begins to stream, possibly from another server.
     pub(super) fn sessions(&self) -> u64 {
-        let connectors = self.0.iter().flat_map(|it| &it.connector).map(|config| config.status.snapshot());
+        let connectors = self.0.iter().flat_map(|it| &it.connector).map(|it| it.status.snapshot());
         // A failed connector counts as stopped for the first seconds of its next session, and has accepted no identity yet.
         connectors.filter(|it| it.state != State::Stopped).map(|it| it.sessions).sum()
     }

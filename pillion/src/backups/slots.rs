@@ -293,8 +293,8 @@ impl Slots {
     }
 }
 
-fn needs_copy(config: &pillion_cdc::Connector) -> bool {
-    restore_source(config) == RestoreSource::SlotCopy
+fn needs_copy(connector: &pillion_cdc::Connector) -> bool {
+    restore_source(connector) == RestoreSource::SlotCopy
 }
 
 impl Connector {

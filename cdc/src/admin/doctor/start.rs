@@ -82,20 +82,20 @@ pub(super) fn awaited(table: &TableName) -> String {
     )
 }
 
-async fn rehearse(config: &Connector) -> Result<(), ReplicationError> {
-    let control = Control::connect(&config.postgres).await.map_err(of_control)?;
+async fn rehearse(connector: &Connector) -> Result<(), ReplicationError> {
+    let control = Control::connect(&connector.postgres).await.map_err(of_control)?;
     // A running connector has passed this check, and moves what it would compare.
-    if reader(control.client(), config).await.map_err(of_control)?.is_some() {
+    if reader(control.client(), connector).await.map_err(of_control)?.is_some() {
         return Ok(());
     }
-    let is_polled = config.source_options.mode == SourceMode::Polling;
+    let is_polled = connector.source_options.mode == SourceMode::Polling;
     // Slot, progress, then the end of the WAL: in this order, a connector that starts meanwhile raises no false alarm.
-    let slot = replication::slot_position(&control, config).await.map_err(of_control)?;
-    let name = identity::source_name(&control, config).await.map_err(of_control)?.map_err(unreadable)?;
-    let (stored, other_system) = inspection::progress_or_other_system(config, &name).await.map_err(unreadable)?;
+    let slot = replication::slot_position(&control, connector).await.map_err(of_control)?;
+    let name = identity::source_name(&control, connector).await.map_err(of_control)?.map_err(unreadable)?;
+    let (stored, other_system) = inspection::progress_or_other_system(connector, &name).await.map_err(unreadable)?;
     let mut server = match is_polled {
         true => identity::identify(&control).await.map_err(of_control)?,
-        false => ServerIdentity { slot, ..connect(control.url(), &config.slot).await?.0 },
+        false => ServerIdentity { slot, ..connect(control.url(), &connector.slot).await?.0 },
     };
     let has_predecessor = stored.as_ref().is_none_or(|stored| stored.end_lsn == Lsn::ZERO)
         && (other_system.is_some() || name.system_id != server.system_id);
@@ -103,29 +103,29 @@ async fn rehearse(config: &Connector) -> Result<(), ReplicationError> {
     if !is_polled && slot.confirmed == Lsn::ZERO {
         (server.slot.is_new, server.slot.is_pending) = (true, true);
     } else if !is_polled && stored.is_none() {
-        server.slot.is_new = config.source_options.snapshot == SnapshotMode::Never
-            && (slot.is_new || has_creation_note(&control, config, slot).await.map_err(of_control)?);
+        server.slot.is_new = connector.source_options.snapshot == SnapshotMode::Never
+            && (slot.is_new || has_creation_note(&control, connector, slot).await.map_err(of_control)?);
     }
     let other_system = other_system.as_deref().filter(|_| !is_polled);
-    same_capture(config, stored.as_ref()).map_err(|error| ReplicationError::Halted(error.to_string()))?;
-    let progress = start_position(config, &server, &name, stored.as_ref(), other_system).map_err(|error| {
-        let for_tables = error.for_tables().filter(|_| config.capture.is_enabled());
+    same_capture(connector, stored.as_ref()).map_err(|error| ReplicationError::Halted(error.to_string()))?;
+    let progress = start_position(connector, &server, &name, stored.as_ref(), other_system).map_err(|error| {
+        let for_tables = error.for_tables().filter(|_| connector.capture.is_enabled());
         ReplicationError::Halted(for_tables.unwrap_or_else(|| error.to_string()))
     })?;
-    if let Some(position) = config.slot_start_lsn.filter(|_| progress.commit_lsn == Lsn::ZERO) {
+    if let Some(position) = connector.slot_start_lsn.filter(|_| progress.commit_lsn == Lsn::ZERO) {
         start_lsn(position, &server).map_err(|error| ReplicationError::Halted(error.to_string()))?;
     }
-    if config.capture.is_enabled() && progress.table_state().is_none_or(str::is_empty) {
-        let tables = captured::load(control.client(), config).await.map_err(of_control)?;
-        let problems = captured::check(control.client(), config, &tables).await.map_err(of_control)?;
+    if connector.capture.is_enabled() && progress.table_state().is_none_or(str::is_empty) {
+        let tables = captured::load(control.client(), connector).await.map_err(of_control)?;
+        let problems = captured::check(control.client(), connector, &tables).await.map_err(of_control)?;
         if let Some(problem) = problems.into_iter().find(|problem| problem.is_fatal(true)) {
             return Err(ReplicationError::Halted(problem.message));
         }
     }
-    let options = Options { choices: choices(config), has_predecessor, ..Options::new(config) };
+    let options = Options { choices: choices(connector), has_predecessor, ..Options::new(connector) };
     match &progress.snapshot {
         _ if is_polled => polling::check_resume(control, options, server.timeline, &progress).await.map_err(of_stopped),
-        Some(_) if config.capture.is_enabled() => Ok(()),
+        Some(_) if connector.capture.is_enabled() => Ok(()),
         Some(_) => snapshot::check_unfinished(control, options, &progress).await,
         None => Ok(()),
     }

@@ -70,7 +70,7 @@ impl From<ControlError> for HoldError {
 /// Narrows a [`Rule`] step by step.
 pub(super) struct Holds<'a> {
     control: &'a Control,
-    config: &'a Connector,
+    connector: &'a Connector,
     catalog: Catalog,
     rule: &'a mut Rule,
     /// The reasons for which old rows are kept, each with its fix.
@@ -80,11 +80,11 @@ pub(super) struct Holds<'a> {
 impl<'a> Holds<'a> {
     pub(super) async fn new(
         control: &'a Control,
-        config: &'a Connector,
+        connector: &'a Connector,
         rule: &'a mut Rule,
     ) -> Result<Holds<'a>, PruneError> {
-        let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
-        Ok(Holds { control, config, catalog, rule, notes: Vec::new() })
+        let catalog = Catalog::of(control.client(), &connector.tables, &connector.publication).await?;
+        Ok(Holds { control, connector, catalog, rule, notes: Vec::new() })
     }
 
     pub(super) fn into_notes(self) -> Vec<String> {
@@ -111,7 +111,7 @@ impl<'a> Holds<'a> {
         self.require(&format!("tableoid = any({}::oid[])", literal(&self.leaves())));
         let has_joined = self.add_joined_rows(mark).await?;
         if has_joined {
-            self.config.status.progress().pruning_found_join();
+            self.connector.status.progress().pruning_found_join();
         } else if mark.covers_all {
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl<'a> Holds<'a> {
             let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
             self.add(&format!("xmin::text::int8 <> all({ids}::int8[])"), reason).await?;
         } else if !has_earlier {
-            self.config.status.progress().earlier_rows_gone(mark.since);
+            self.connector.status.progress().earlier_rows_gone(mark.since);
         }
         Ok(())
     }
@@ -156,7 +156,7 @@ impl<'a> Holds<'a> {
         let now_ms = self.control.client().query_one(now, &[]).await?.try_get(0)?;
         let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let xid = self.first_uncovered_transaction().await?;
-        let progress = self.config.status.progress();
+        let progress = self.connector.status.progress();
         let bound = mark.and_then(|mark| progress.publication_observed(mark.since, now_ms, xid, retention_ms));
         self.require(&bound.map_or("false".to_owned(), precedes));
         Ok(())
@@ -184,7 +184,7 @@ impl<'a> Holds<'a> {
             Some(baseline) => baseline,
             None => EarlierRows { count: UNKNOWN_COUNT, updates: facts.updates, ..self.count_rows("true").await? },
         };
-        self.config.status.progress().earlier_rows_counted(mark.since, baseline);
+        self.connector.status.progress().earlier_rows_counted(mark.since, baseline);
         let is_later = facts.kept_until_ms(baseline).map_or("true".to_owned(), written_after);
         Ok(format!("not {precedes} and {is_later}"))
     }
@@ -200,7 +200,7 @@ impl<'a> Holds<'a> {
         let found = self.count_rows(precedes).await?;
         let mut has_time_columns = true;
         for table in &self.catalog.tables {
-            let chronology = Chronology::read(client, table.name(), &self.config.router).await?;
+            let chronology = Chronology::read(client, table.name(), &self.connector.router).await?;
             has_time_columns &= chronology.event_time()?.column.is_some();
         }
         let mut have_vanished = false;
@@ -279,7 +279,7 @@ impl<'a> Holds<'a> {
     /// Keeps the rows that a table had when it joined the publication or the outbox. Returns whether any table has joined
     /// since the mark.
     async fn add_joined_rows(&mut self, mark: &Mark) -> Result<bool, HoldError> {
-        let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await;
+        let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.connector.publication]).await;
         let changed = changed.and_then(|row| row.map(|row| row.try_get(0)).transpose()).map_err(PruneError::from)?;
         let next = self.control.next_transaction().await?;
         let joined = |member: &Member| {
@@ -320,15 +320,15 @@ impl<'a> Holds<'a> {
 
     /// The mark, which restarts if dead letters are gone. `None` if nothing can be said at this moment.
     async fn checked_mark(&self, client: &Client) -> Result<Option<Mark>, HoldError> {
-        let status = &self.config.status;
+        let status = &self.connector.status;
         // Otherwise a new slot, or a standby with other settings, may have passed the rows.
         let Some(mark) = status.progress().mark().filter(|_| status.attempt_state() == State::Streaming) else {
             return Ok(None);
         };
         let Some(sent) = mark.letters.filter(|sent| sent.count > 0) else { return Ok(Some(mark)) };
         let is_committed = sent.last.0 < status.snapshot().confirmed_lsn.as_u64();
-        let source = letters_source(self.config).await?;
-        match sent.count.saturating_sub(count_sent(client, self.config, &source, sent.first..=sent.last).await?) {
+        let source = letters_source(self.connector).await?;
+        match sent.count.saturating_sub(count_sent(client, self.connector, &source, sent.first..=sent.last).await?) {
             0 => Ok(Some(mark)),
             _ if !is_committed => Ok(None),
             lost => {
@@ -349,7 +349,7 @@ impl<'a> Holds<'a> {
 
     /// Keeps the rows that another slot has not confirmed. PostgreSQL does not record which tables a slot is for.
     pub(super) async fn add_slots(&mut self, options: &PruneOptions) -> Result<(), PruneError> {
-        for row in self.control.client().query(OTHER_SLOTS, &[&self.config.slot]).await? {
+        for row in self.control.client().query(OTHER_SLOTS, &[&self.connector.slot]).await? {
             let (slot, passed): (String, _) = (row.try_get(0)?, precedes(row.try_get(1)?));
             let is_active: bool = row.try_get(2)?;
             if !self.keeps_old_rows(&passed).await? {
@@ -384,14 +384,14 @@ impl<'a> Holds<'a> {
         for listed in client.admin().list_topics().await.map_err(LetterError::from)? {
             let topic = listed.name;
             let source = systems.iter().find_map(|system| {
-                let slot = topic.strip_prefix(&self.config.kafka.progress_topic(system))?;
+                let slot = topic.strip_prefix(&self.connector.kafka.progress_topic(system))?;
                 Some(SourceName { slot: slot.to_owned(), ..system.clone() })
             });
             let Some(source) = source.filter(|source| !known_slots.contains(&&*source.slot)) else { continue };
             if access::permits(client, &topic, &[AclOperation::Read]).await? != Some(true) {
                 continue;
             }
-            let progress = KafkaCluster::new(self.config).read_progress(client, &source).await;
+            let progress = KafkaCluster::new(self.connector).read_progress(client, &source).await;
             let Some(progress) = progress.map_err(|error| LetterError::Cluster(causes::text(&error)))? else {
                 continue;
             };
@@ -399,7 +399,7 @@ impl<'a> Holds<'a> {
             if !self.catalog.members().any(|member| origin.tables.contains(&member.oid)) {
                 continue;
             }
-            let published = match Coverage::of_progress(self.control, self.config, &progress).await {
+            let published = match Coverage::of_progress(self.control, self.connector, &progress).await {
                 Ok(coverage) if progress.timeline == server.timeline => coverage.condition(),
                 Ok(_) | Err(PruneError::OtherHistory(_)) => "false".to_owned(),
                 Err(error) => return Err(error.into()),
@@ -412,7 +412,10 @@ impl<'a> Holds<'a> {
 
     /// The name that the connector's progress has if it polls.
     pub(super) async fn polled_source(&self) -> Result<SourceName, HoldError> {
-        Ok(SourceName { system_id: identity::identify(self.control).await?.system_id, slot: self.config.slot.clone() })
+        Ok(SourceName {
+            system_id: identity::identify(self.control).await?.system_id,
+            slot: self.connector.slot.clone(),
+        })
     }
 
     pub(super) async fn add_poller(&mut self, published: &str, slot: &str, fix: &str) -> Result<(), PruneError> {
@@ -478,7 +481,7 @@ impl<'a> Holds<'a> {
     async fn select(&self, columns: &str, condition: &str) -> Result<Vec<tokio_postgres::Row>, PruneError> {
         let (client, mut rows) = (self.control.client(), Vec::new());
         for table in &self.catalog.tables {
-            let chronology = Chronology::read(client, table.name(), &self.config.router).await?;
+            let chronology = Chronology::read(client, table.name(), &self.connector.router).await?;
             let query = format!("select {columns} from {} {ROW} where {condition}", table.name().quoted());
             let query = query
                 .replace(ROW_TIME, &chronology.event_time()?.expression)

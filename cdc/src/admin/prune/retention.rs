@@ -38,17 +38,17 @@ const PUBLISHING_TIME: Duration = Duration::from_secs(3600);
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_expired(
-    config: &Connector,
+    connector: &Connector,
     others: &[Arc<ConnectorConfig>],
     backup_age: Option<Duration>,
 ) -> Result<PruneReport, String> {
-    let readers = readers(config, others).await?;
+    let readers = readers(connector, others).await?;
     let retention = readers.iter().filter_map(|it| it.outbox_retention).max().unwrap_or(Duration::MAX);
     let older_than = retention.saturating_add(backup_age.unwrap_or_default());
     let options = PruneOptions { older_than, batch: 5000, wait: CATCH_UP_TIMEOUT, dry_run: false };
-    let mark = config.status.progress().mark();
-    let (control, mut rule) = prepare(config, &options).await.map_err(text)?;
-    let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
+    let mark = connector.status.progress().mark();
+    let (control, mut rule) = prepare(connector, &options).await.map_err(text)?;
+    let mut holds = Holds::new(&control, connector, &mut rule).await.map_err(text)?;
     holds.add_recently_published(mark, older_than).await.map_err(text)?;
     if backup_age.is_none() {
         let reason = "there is no backup yet. Run `pillion backup now`, which reports any error";
@@ -61,7 +61,7 @@ pub async fn prune_expired(
         holds.add_poller(&published, &poller.slot, "Check it with `pillion doctor`").await.map_err(text)?;
     }
     let (client, slots) =
-        (letters::connect(config).await.map_err(text)?, Vec::from_iter(readers.iter().map(|it| &*it.slot)));
+        (letters::connect(connector).await.map_err(text)?, Vec::from_iter(readers.iter().map(|it| &*it.slot)));
     holds.add_pollers(&client, &slots).await.map_err(text)?;
     for reader in readers {
         let client = letters::connect(reader).await.map_err(text)?;
@@ -72,7 +72,7 @@ pub async fn prune_expired(
     holds.add_unproven_rows(&client).await.map_err(text)?;
     client.shutdown().await;
     let notes = holds.into_notes();
-    Ok(PruneReport { tables: prune_tables(&control, config, &rule, &options).await.map_err(text)?, notes })
+    Ok(PruneReport { tables: prune_tables(&control, connector, &rule, &options).await.map_err(text)?, notes })
 }
 
 /// Prunes at an operator's request. `others` are the configuration's other connectors of this database. If a cluster
@@ -85,15 +85,15 @@ pub async fn prune_expired(
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_on_request(
-    config: &Connector,
+    connector: &Connector,
     others: &[&ConnectorConfig],
     options: &PruneOptions,
     has_cluster: bool,
     is_forced: bool,
     backup_ms: Option<i64>,
 ) -> Result<PruneReport, String> {
-    let (control, mut rule) = prepare(config, options).await.map_err(text)?;
-    let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
+    let (control, mut rule) = prepare(connector, options).await.map_err(text)?;
+    let mut holds = Holds::new(&control, connector, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
     if let Some(backup_ms) = backup_ms {
         let limit_ms = (backup_ms - options.older_than.min(PUBLISHING_TIME).as_millis() as i64).max(0);
@@ -101,12 +101,12 @@ pub async fn prune_on_request(
         holds.add(&format!("{ROW_TIME} < to_timestamp({limit_ms} / 1000.0)"), reason.to_owned()).await.map_err(text)?;
     }
     let mut notes = Vec::new();
-    for reader in [&config.config].into_iter().chain(others.iter().copied()) {
+    for reader in [&connector.config].into_iter().chain(others.iter().copied()) {
         holds.add_recreated_slot(&reader.slot).await.map_err(text)?;
         let checked = async {
             let client = letters::connect(reader).await?;
-            let pollers = if std::ptr::eq(reader, &config.config) {
-                holds.add_pollers(&client, &[&config.slot]).await
+            let pollers = if std::ptr::eq(reader, &connector.config) {
+                holds.add_pollers(&client, &[&connector.slot]).await
             } else {
                 Ok(())
             };
@@ -131,7 +131,7 @@ pub async fn prune_on_request(
     }
     notes.extend(holds.into_notes());
     notes.dedup();
-    Ok(PruneReport { tables: prune_tables(&control, config, &rule, options).await.map_err(text)?, notes })
+    Ok(PruneReport { tables: prune_tables(&control, connector, &rule, options).await.map_err(text)?, notes })
 }
 
 /// Keeps the rows of open letters. A cluster that shows no trace of the connector may be the wrong one.

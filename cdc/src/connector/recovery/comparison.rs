@@ -120,14 +120,14 @@ impl Comparison {
         diagnosis: &Diagnosis,
         losses: Option<&Losses>,
     ) -> Result<Self> {
-        let (config, bound) = (attempt.config, diagnosis.assessment.bound);
+        let (connector, bound) = (attempt.connector, diagnosis.assessment.bound);
         let (undone, returned) = undone_records(attempt, outbox, diagnosis, losses).await?;
-        let router = config.new_router().map_err(RecoveryError::refused)?;
+        let router = connector.new_router().map_err(RecoveryError::refused)?;
         let selected = outbox.select(&diagnosis.assessment, diagnosis.has_forked, &returned.ids).await?;
         let scan = scan(attempt, outbox, &router, &letters(attempt, outbox, &bound).await?, &returned).await?;
         let (mut records, mut retentions) = (Sorter::new(), BTreeMap::new());
         for (topic, (number, oldest_ms)) in
-            scan.topics.iter().filter(|(topic, _)| ***topic != *config.dead_letter_topic)
+            scan.topics.iter().filter(|(topic, _)| ***topic != *connector.dead_letter_topic)
         {
             let retention = tails::read(attempt, topic, bound.time_ms.min(*oldest_ms) - CLOCK_MARGIN_MS, |record| {
                 // A row that was committed again under the id of an undone record is still unpublished.
@@ -159,7 +159,7 @@ impl Comparison {
         }
         let (has_exact_times, has_exact_order) = (outbox.has_exact_times(), outbox.has_exact_order());
         let gap = diagnosis.stored.as_ref().and_then(|it| Gap::of(&it.headers));
-        let may_have_skipped = config.on_error == OnError::Skip
+        let may_have_skipped = connector.on_error == OnError::Skip
             || !diagnosis.assessment.doubts.is_empty()
             || diagnosis.assessment.has_changed_publication
             || gap.as_ref().is_some_and(Gap::has_skipped_rows);
@@ -262,7 +262,7 @@ async fn scan(
     let (mut layouts, mut last_rows) = (Vec::new(), BTreeMap::new());
     for table in &outbox.tables {
         let layout = router.layout(&table.relation).map_err(RecoveryError::refused)?;
-        layouts.push(with_schemas(outbox.client, attempt.config, &table.relation, layout).await?);
+        layouts.push(with_schemas(outbox.client, attempt.connector, &table.relation, layout).await?);
     }
     let (mut rows, mut topics, mut candidates) = (Sorter::new(), BTreeMap::new(), outbox.candidates().await?);
     for number in 0.. {
@@ -286,7 +286,7 @@ async fn scan(
                     commit_time_ms: 0,
                     content,
                 };
-                (router.dead_letter(&attempt.config.dead_letter_topic, &poison), false)
+                (router.dead_letter(&attempt.connector.dead_letter_topic, &poison), false)
             }
         };
         let id = event.id().map(|id| &id[..]);
@@ -324,7 +324,7 @@ async fn scan(
 
 /// The connector's dead letters since the bound, under any system id.
 async fn letters(attempt: &Attempt<'_>, outbox: &Outbox<'_>, bound: &Bound) -> Result<HashSet<u128>> {
-    let (config, mut letters) = (attempt.config, HashSet::new());
+    let (config, mut letters) = (attempt.connector, HashSet::new());
     if config.on_error != OnError::DeadLetter {
         return Ok(letters);
     }
@@ -401,7 +401,8 @@ async fn lost_events(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Dia
     let Bound { xid, time_ms, .. } = diagnosis.assessment.bound;
     let from_ms = if xid.is_some() { time_ms } else { outbox.last_time_before(time_ms).await?.unwrap_or(0) };
     let (mut lost, mut is_complete) = (Vec::new(), true);
-    for topic in diagnosis.stored.iter().flat_map(|it| it.topics()).filter(|it| *it != attempt.config.dead_letter_topic)
+    for topic in
+        diagnosis.stored.iter().flat_map(|it| it.topics()).filter(|it| *it != attempt.connector.dead_letter_topic)
     {
         let mut ids = std::collections::VecDeque::new();
         let reading = tails::read(attempt, topic, from_ms, |record| {

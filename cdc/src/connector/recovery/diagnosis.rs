@@ -36,18 +36,18 @@ pub(super) struct Diagnosis {
 impl Diagnosis {
     /// `None` if the slot continues where the progress ends.
     pub(super) async fn of(attempt: &Attempt<'_>) -> Result<Option<Self>> {
-        let Attempt { config, control, .. } = attempt;
+        let Attempt { connector, control, .. } = attempt;
         if attempt.is_polled() {
             return Box::pin(Self::of_polled(attempt)).await;
         }
         let has_slot = check_database(attempt).await?;
-        let mut server = server::connect(control.url(), &config.slot).await?.0;
-        server.slot = slot_position(control, config).await?;
+        let mut server = server::connect(control.url(), &connector.slot).await?.0;
+        server.slot = slot_position(control, connector).await?;
         let outbox = Outbox::open(attempt, None).await?;
         let stored = find_progress(attempt, &outbox, &server).await?;
         // A running connector may have published since the server was identified.
         server.flush_lsn = server.flush_lsn.max(control.server_lsn().await?);
-        start::same_capture(config, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
+        start::same_capture(connector, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
         let tables = Vec::from_iter(outbox.tables.iter().flat_map(|it| &it.catalog.members).map(|it| it.oid));
         let Some(cause) = Cause::of(attempt, &server, stored.as_ref(), has_slot, &tables).await? else {
             control.client().batch_execute("COMMIT").await?;
@@ -62,7 +62,7 @@ impl Diagnosis {
         });
         let mut diagnosis = Self::new(attempt, &outbox, server, stored, cause.to_string(), has_lost_commits).await?;
         if let Some(anchor) = diagnosis.anchor.as_ref().filter(|it| !it.is_restored && !it.address.is_empty())
-            && (was_read || DatabaseNote::Claim.load(control, &config.slot).await? > anchor.current.horizon.time_ms)
+            && (was_read || DatabaseNote::Claim.load(control, &connector.slot).await? > anchor.current.horizon.time_ms)
         {
             diagnosis.assessment.doubts.insert(0, Doubt::StaleBroker);
         }
@@ -71,14 +71,14 @@ impl Diagnosis {
     }
 
     /// `None` if polling can resume.
-    async fn of_polled(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<Option<Self>> {
-        let name = identity::source_name(control, config).await?.map_err(RecoveryError::Interrupted)?;
+    async fn of_polled(attempt @ Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Option<Self>> {
+        let name = identity::source_name(control, connector).await?.map_err(RecoveryError::Interrupted)?;
         let server = ServerIdentity { system_id: name.system_id, ..identity::identify(control).await? };
         let outbox = Outbox::open(attempt, None).await?;
         let stored = find_progress(attempt, &outbox, &server).await?;
         let progress = stored.as_ref().map(|it| &it.progress);
         let mut diagnosis = None;
-        if !polling::recovery::can_resume(config, &server, progress).await? {
+        if !polling::recovery::can_resume(connector, &server, progress).await? {
             let cause = match progress.filter(|it| it.system_id != server.system_id) {
                 Some(other) => {
                     Cause::Replaced { was: other.system_id.clone(), is: server.system_id.clone() }.to_string()
@@ -94,7 +94,7 @@ impl Diagnosis {
 
     /// Reads the remaining facts, and assesses them.
     async fn new(
-        attempt @ Attempt { config, .. }: &Attempt<'_>,
+        attempt @ Attempt { connector, .. }: &Attempt<'_>,
         outbox: &Outbox<'_>,
         server: ServerIdentity,
         stored: Option<Stored>,
@@ -110,12 +110,12 @@ impl Diagnosis {
         }
         let facts = Facts {
             server,
-            address: config.postgres.location(),
+            address: connector.postgres.location(),
             progress: stored.as_ref().map(|it| it.progress.clone()),
             last_commit_ms: stored.as_ref().and_then(Stored::commit_time_ms),
             has_lost_commits,
             is_polled: attempt.is_polled(),
-            retention_ms: config.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64),
+            retention_ms: connector.outbox_retention.map_or(i64::MAX, |it| it.as_millis() as i64),
             has_times: outbox.has_times(),
             has_default_times: outbox.has_default_times(),
             next_xid: outbox.next_xid,
@@ -157,10 +157,10 @@ async fn without_savepoints(outbox: &Outbox<'_>, point: &Point, found: &Witnesse
 }
 
 /// Checks everything but the slot, and returns whether that can be read.
-async fn check_database(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+async fn check_database(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<bool> {
+    let catalog = Catalog::of(control.client(), &connector.tables, &connector.publication).await?;
     let mut failures = preflight::server(control).await?;
-    failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
+    failures.extend(preflight::replicated(control.client(), connector, &catalog).await?);
     if let Some(reason) = obstacle(control, &catalog).await? {
         return Err(RecoveryError::Interrupted(reason));
     }
@@ -169,7 +169,7 @@ async fn check_database(Attempt { config, control, .. }: &Attempt<'_>) -> Result
 
 /// The connector's progress, which has another name if the server was replaced.
 async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &ServerIdentity) -> Result<Option<Stored>> {
-    let (Attempt { config, cluster, client, .. }, name) = (attempt, attempt.name(&server.system_id));
+    let (Attempt { connector, cluster, client, .. }, name) = (attempt, attempt.name(&server.system_id));
     if let Some(own) = cluster.read_stored(client, &name).await? {
         return Ok(Some(own));
     }
@@ -178,7 +178,7 @@ async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &Serv
         let Some(system) = other_system(&topic.name, &name) else { continue };
         let Some(stored) = cluster.read_stored(client, &attempt.name(system)).await? else { continue };
         let anchor = Anchor::of(&stored.headers).unwrap_or_default();
-        let has_address = anchor.address == config.postgres.location();
+        let has_address = anchor.address == connector.postgres.location();
         // Otherwise it may be another service's, which has the same slot name.
         let ids = Vec::from_iter(
             anchor
@@ -199,10 +199,13 @@ async fn find_progress(attempt: &Attempt<'_>, outbox: &Outbox<'_>, server: &Serv
         }
     }
     let has_others = !unproven.is_empty();
-    if has_others && best.is_none() && !attempt.is_polled() && predecessor::find(client, config, &name).await?.is_some()
+    if has_others
+        && best.is_none()
+        && !attempt.is_polled()
+        && predecessor::find(client, connector, &name).await?.is_some()
     {
         // An earlier dump on a new server has neither the address nor the last rows. Both raise doubts, so a person decides.
-        if config.recovery.skips_undone && unproven.len() == 1 {
+        if connector.recovery.skips_undone && unproven.len() == 1 {
             return Ok(unproven.pop());
         }
         let reason = "another database has published under this slot.name, and nothing shows that this one has replaced it. If it has, use the former address or --accept-timeline. Otherwise give this connector its own slot.name";

@@ -129,15 +129,15 @@ impl Fork {
 impl Losses {
     /// Searches the topics. It needs a connection without an open transaction.
     pub(super) async fn find(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Self> {
-        let Attempt { config, control, client, .. } = attempt;
+        let Attempt { connector, control, client, .. } = attempt;
         let unclear = |reason: &str| Ok(Self::unlisted(reason));
         let Some(stored) = &diagnosis.stored else { return Ok(Self::default()) };
-        let stated = config.recovery.undone_since_ms.map(Fork::Stated);
-        if config.router.event_timestamp.is_some() {
+        let stated = connector.recovery.undone_since_ms.map(Fork::Stated);
+        if connector.router.event_timestamp.is_some() {
             return unclear("table.field.event.timestamp hides when they were committed");
         }
         let has_events_without_rows = diagnosis.anchor.as_ref().is_some_and(Anchor::has_events_without_rows)
-            || DatabaseNote::EventsWithoutRows.load(control, &config.slot).await? > 0;
+            || DatabaseNote::EventsWithoutRows.load(control, &connector.slot).await? > 0;
         if has_events_without_rows && stated.is_none() {
             return unclear("the service deletes outbox rows or emits logical messages");
         }
@@ -145,7 +145,7 @@ impl Losses {
         else {
             return unclear("its records cannot be told from those of other producers");
         };
-        producers.extend(authorship::retired_producer_ids(client, config).await);
+        producers.extend(authorship::retired_producer_ids(client, connector).await);
 
         let replayed_ms = last_replayed_ms(attempt).await;
         let outbox = Outbox::open(attempt, None).await?;
@@ -153,7 +153,7 @@ impl Losses {
             outbox.client.batch_execute("COMMIT").await?;
             return unclear("the outbox has no earlier row that shows where the loss begins");
         };
-        let retention_ms = config.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
+        let retention_ms = connector.outbox_retention.map_or(i64::MAX, |retention| retention.as_millis() as i64);
 
         let known = undone::current_records(client).await?;
         let mut search = Search {
@@ -168,7 +168,7 @@ impl Losses {
             known,
         };
         for topic in client.admin().list_topics().await? {
-            if topic.name != config.dead_letter_topic && stored.topics().any(|own| own == topic.name) {
+            if topic.name != connector.dead_letter_topic && stored.topics().any(|own| own == topic.name) {
                 search.topic(&topic.name, &topic.topic_id.to_string()).await?;
             }
         }
@@ -234,12 +234,12 @@ impl Losses {
     }
 
     /// Stores the list for the subscriptions.
-    pub(super) async fn publish(&self, Attempt { client, config, .. }: &Attempt<'_>) -> Result<()> {
+    pub(super) async fn publish(&self, Attempt { client, connector, .. }: &Attempt<'_>) -> Result<()> {
         if self.records.is_empty() {
             return Ok(());
         }
         let findings = self.records.iter().cloned().map(Finding::Records).collect();
-        Ok(undone::write(client, &config.topic_creation, findings).await?)
+        Ok(undone::write(client, &connector.topic_creation, findings).await?)
     }
 
     /// Adds a record. `follows_undone` means that the partition's previous record was added too.
@@ -300,7 +300,7 @@ struct Search<'a> {
 impl Search<'_> {
     /// Reading starts before the fork, where absent rows would show that the outbox does not keep them.
     async fn topic(&mut self, topic: &str, topic_id: &str) -> Result<()> {
-        let Attempt { client, config, .. } = self.attempt;
+        let Attempt { client, connector, .. } = self.attempt;
         let mut extent = Extent::of(client, topic).await?;
         let from = Offset::Timestamp((self.times.fork_ms - CLOCK_MARGIN_MS).max(0));
         for ((_, range), start) in extent.0.iter_mut().zip(client.admin().list_offsets(topic, from).await?) {
@@ -308,7 +308,7 @@ impl Search<'_> {
         }
 
         let (mut seen, mut follows_undone) = (Vec::new(), false);
-        let mut reader = TopicReader::new(client, topic, &extent).within(config.record_bytes_max());
+        let mut reader = TopicReader::new(client, topic, &extent).within(connector.record_bytes_max());
         while let Some(records) = reader.next().await? {
             let own = authorship::offsets_of(client, &records, &self.producers).await?;
             let is_own = |record: &ConsumedRecord| own.iter().any(|offsets| offsets.contains(&record.offset));

@@ -91,17 +91,17 @@ impl Plan {
 
 /// The connections of one attempt.
 struct Attempt<'a> {
-    config: &'a Connector,
+    connector: &'a Connector,
     control: Control,
     cluster: KafkaCluster,
     client: Client,
 }
 
 /// Finds out what [`recover`] would do, and changes nothing. `None` if there is no gap.
-pub fn plan(config: &Connector) -> BoxFuture<'_, Result<Option<Plan>>> {
+pub fn plan(connector: &Connector) -> BoxFuture<'_, Result<Option<Plan>>> {
     Box::pin(async {
-        let attempt = Attempt::connect(config).await?;
-        if config.capture.is_enabled() {
+        let attempt = Attempt::connect(connector).await?;
+        if connector.capture.is_enabled() {
             return tables::plan(&attempt).await;
         }
         let Some(mut diagnosis) = Diagnosis::of(&attempt).await? else {
@@ -115,10 +115,10 @@ pub fn plan(config: &Connector) -> BoxFuture<'_, Result<Option<Plan>>> {
 }
 
 /// Fills the gap, unless it has doubts beyond the `accepted` ones. `None` if there is no gap.
-pub fn recover<'a>(config: &'a Connector, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
+pub fn recover<'a>(connector: &'a Connector, accepted: &'a [Doubt]) -> BoxFuture<'a, Result<Option<Plan>>> {
     Box::pin(async {
-        let _turn = room::take_turn(config).await;
-        let attempt = Attempt::connect(config).await?;
+        let _turn = room::take_turn(connector).await;
+        let attempt = Attempt::connect(connector).await?;
         let outcome = attempt.lock_and_run(accepted).await;
         attempt.client.shutdown().await;
         outcome
@@ -126,15 +126,15 @@ pub fn recover<'a>(config: &'a Connector, accepted: &'a [Doubt]) -> BoxFuture<'a
 }
 
 impl<'a> Attempt<'a> {
-    async fn connect(config: &'a Connector) -> Result<Self> {
-        if config.delivery != Delivery::ExactlyOnce {
+    async fn connect(connector: &'a Connector) -> Result<Self> {
+        if connector.delivery != Delivery::ExactlyOnce {
             let reason = "recovery needs delivery=exactly-once; follow the other steps in the connector's error";
             return Err(RecoveryError::Refused(reason.to_owned()));
         }
-        let cluster = KafkaCluster::of(config);
+        let cluster = KafkaCluster::of(connector);
         Ok(Self {
-            config,
-            control: Control::connect(&config.postgres).await?,
+            connector,
+            control: Control::connect(&connector.postgres).await?,
             client: cluster.command_client().await?,
             cluster,
         })
@@ -142,7 +142,7 @@ impl<'a> Attempt<'a> {
 
     /// The connector has moved past such rows, so they can no longer be published in order.
     async fn refuse_skipped_rows(&self) -> Result<()> {
-        let name = identity::source_name(&self.control, self.config).await?.map_err(RecoveryError::Interrupted)?;
+        let name = identity::source_name(&self.control, self.connector).await?.map_err(RecoveryError::Interrupted)?;
         match self.cluster.read_stored(&self.client, &name).await?.and_then(|it| Gap::of(&it.headers)) {
             Some(gap) if gap.has_skipped_rows() => Err(RecoveryError::Refused(format!(
                 "the connector has already passed a gap ({}). Publish its rows late with `pillion outbox audit --repair`, and then run `pillion dismiss {}`",
@@ -154,21 +154,21 @@ impl<'a> Attempt<'a> {
     }
 
     async fn lock_and_run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
-        if self.config.capture.is_enabled() {
+        if self.connector.capture.is_enabled() {
             return Box::pin(tables::recover(self)).await;
         }
         let run = Box::pin(self.run(accepted));
         if self.is_polled() {
-            return polling::recovery::while_locked(self.config, run).await?;
+            return polling::recovery::while_locked(self.connector, run).await?;
         }
-        if !try_lock(&self.control, self.config).await? {
+        if !try_lock(&self.control, self.connector).await? {
             return Err(RecoveryError::Interrupted("another process is recovering the outbox".to_owned()));
         }
         run.await
     }
 
     async fn run(&self, accepted: &[Doubt]) -> Result<Option<Plan>> {
-        let (config, status) = (self.config, &self.config.status);
+        let (connector, status) = (self.connector, &self.connector.status);
         let Some(mut diagnosis) = Diagnosis::of(self).await? else { return Ok(None) };
         let lineage = rewind::lineage(self, &diagnosis).await?;
         status.lineage().set(lineage.clone());
@@ -176,7 +176,7 @@ impl<'a> Attempt<'a> {
 
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
         tracing::warn!(cause, from_transaction, "recovering from the outbox table");
-        status.progress().connected(config.postgres.location());
+        status.progress().connected(connector.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
         let progress = diagnosis.stored.as_ref().map(|it| it.progress.clone());
         let mut stored = progress.as_ref();
@@ -199,7 +199,7 @@ impl<'a> Attempt<'a> {
         }
 
         let comparison = if self.is_polled() {
-            let window = polling::recovery::NewWindow::open(config, &diagnosis.server, stored).await?;
+            let window = polling::recovery::NewWindow::open(connector, &diagnosis.server, stored).await?;
             let comparison = self.fill(publisher, &diagnosis, losses.as_ref(), &window.snapshot, window.sample).await?;
             let publisher = self.fence(&name).await?;
             status.progress().recovered_by_polling();
@@ -218,8 +218,8 @@ impl<'a> Attempt<'a> {
     /// Lists the undone events if the subscriptions are to skip them, and adds a doubt if the list may be incomplete.
     async fn find_losses(&self, diagnosis: &mut Diagnosis, lineage: &Lineage) -> Result<Option<Losses>> {
         let losses = match lineage {
-            _ if self.config.recovery.undone_since_ms.is_some() => Box::pin(Losses::find(self, diagnosis)).await?,
-            _ if !self.config.recovery.skips_undone => return Ok(None),
+            _ if self.connector.recovery.undone_since_ms.is_some() => Box::pin(Losses::find(self, diagnosis)).await?,
+            _ if !self.connector.recovery.skips_undone => return Ok(None),
             Lineage::Rewound(_) => Box::pin(Losses::find(self, diagnosis)).await?,
             Lineage::Unclear if diagnosis.assessment.has_lost_commits => {
                 Losses::unlisted("nothing shows whether their rows were deleted or lost")
@@ -239,7 +239,7 @@ impl<'a> Attempt<'a> {
         snapshot: &str,
         sample: Sample,
     ) -> Result<Comparison> {
-        let (config, status) = (self.config, &self.config.status);
+        let (connector, status) = (self.connector, &self.connector.status);
         // The turn also covers the publishing, because the driver buffers several rows of any size.
         let _turn = crate::memory::sort_turn().await;
         let outbox = Outbox::open(self, Some(snapshot)).await?;
@@ -262,7 +262,7 @@ impl<'a> Attempt<'a> {
             next_xid: sample.next_xid.cast_signed(),
             may_skip_rows: comparison.has_held_rows || doubts.iter().any(Doubt::may_skip_rows),
             compared_from_ms: diagnosis.assessment.bound.time_ms,
-            scope: super::start::mark_scope(config),
+            scope: super::start::mark_scope(connector),
             have_rejoined,
             has_new_history: diagnosis.assessment.bound.xid.is_none()
                 || diagnosis.assessment.has_lost_commits
@@ -273,8 +273,8 @@ impl<'a> Attempt<'a> {
             slot::remove(self).await?;
         }
         if *missing_rows > 0 {
-            let mut config = config.clone();
-            (config.adopt_slot, config.accept_timeline, config.slot_start_lsn) = (false, false, None);
+            let mut connector = connector.clone();
+            (connector.adopt_slot, connector.accept_timeline, connector.slot_start_lsn) = (false, false, None);
             let done = CancellationToken::new();
             let rows = source::MissingRows {
                 outbox: &outbox,
@@ -283,7 +283,7 @@ impl<'a> Attempt<'a> {
                 sample,
                 done: &done,
             };
-            Box::pin(super::run::run(config, rows, &self.cluster, done.clone())).await?;
+            Box::pin(super::run::run(connector, rows, &self.cluster, done.clone())).await?;
         }
         Ok(comparison)
     }
@@ -299,7 +299,7 @@ impl<'a> Attempt<'a> {
         let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
         if anchor.is_restored && !anchor.has_events_without_rows() {
             // The first such event may have followed the backup, or the loss of the broker.
-            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &self.config.slot).await? > 0 {
+            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &self.connector.slot).await? > 0 {
                 EventsWithoutRows::Found
             } else {
                 probe::events_without_rows(self, outbox, Lsn::new(sample.lsn)).await?
@@ -325,7 +325,7 @@ impl<'a> Attempt<'a> {
 
     /// Step 5.
     async fn finish(&self, mut slot: NewSlot, diagnosis: Diagnosis, comparison: &Comparison) -> Result<()> {
-        let (config, publisher) = (self.config, self.fence(&self.name(&diagnosis.server.system_id)).await?);
+        let (connector, publisher) = (self.connector, self.fence(&self.name(&diagnosis.server.system_id)).await?);
         slot.keep(self).await?;
         let end = Progress::up_to(&diagnosis.server, Lsn::new(slot.sample.lsn));
         let progress = Progress { commit_lsn: Lsn::new(slot.sample.lsn - 1), ordinal: 1, ..end };
@@ -339,25 +339,25 @@ impl<'a> Attempt<'a> {
         };
         let earlier = Point { horizon: slot.sample.horizon(&progress), witnesses };
         let anchor = Anchor {
-            address: config.postgres.location(),
+            address: connector.postgres.location(),
             since_ms: diagnosis.assessment.bound.since_ms,
             current: earlier.clone(),
             earlier,
             is_restored: false,
             ..former
         };
-        config.status.progress().recovered(anchor, &comparison.last_rows);
+        connector.status.progress().recovered(anchor, &comparison.last_rows);
         commit(publisher, &progress).await?;
-        DatabaseNote::Claim.store(&self.control, &config.slot, slot.sample.time_ms).await;
+        DatabaseNote::Claim.store(&self.control, &connector.slot, slot.sample.time_ms).await;
         Ok(())
     }
 
     fn is_polled(&self) -> bool {
-        self.config.source_options.mode == SourceMode::Polling
+        self.connector.source_options.mode == SourceMode::Polling
     }
 
     fn name(&self, system_id: &str) -> SourceName {
-        SourceName { system_id: system_id.to_owned(), slot: self.config.slot.clone() }
+        SourceName { system_id: system_id.to_owned(), slot: self.connector.slot.clone() }
     }
 }
 

@@ -62,19 +62,22 @@ pub(super) struct Candidates<'a> {
 
 impl<'a> Outbox<'a> {
     /// Begins a transaction, in an exported snapshot if one is given.
-    pub(super) async fn open(Attempt { config, control, .. }: &'a Attempt<'a>, snapshot: Option<&str>) -> Result<Self> {
+    pub(super) async fn open(
+        Attempt { connector, control, .. }: &'a Attempt<'a>,
+        snapshot: Option<&str>,
+    ) -> Result<Self> {
         let client = control.client();
         client.batch_execute(&stored::begin(snapshot)).await?;
-        let tables = TableReader::new(&config.tables, &config.publication).open(client).await?;
+        let tables = TableReader::new(&connector.tables, &connector.publication).open(client).await?;
         let mut chronologies = Vec::new();
         for table in &tables {
-            chronologies.push(Chronology::read(client, table.name(), &config.router).await?);
+            chronologies.push(Chronology::read(client, table.name(), &connector.router).await?);
         }
         let now = "select x::text::int8 + age(x::xid), ceil(1000 * extract(epoch from clock_timestamp()))::int8
             from pg_snapshot_xmax(pg_current_snapshot()) x";
         let now = client.query_one(now, &[]).await?;
         let (next_xid, now_ms) = (now.try_get::<_, i64>(0)?.unsigned_abs(), now.try_get(1)?);
-        Ok(Self { client, config, tables, chronologies, next_xid, now_ms })
+        Ok(Self { client, config: connector, tables, chronologies, next_xid, now_ms })
     }
 
     pub(super) fn has_times(&self) -> bool {

@@ -50,7 +50,7 @@ pub(super) async fn events_without_rows(
     outbox: &Outbox<'_>,
     end: Lsn,
 ) -> Result<EventsWithoutRows> {
-    let router = attempt.config.new_router().map_err(RecoveryError::refused)?;
+    let router = attempt.connector.new_router().map_err(RecoveryError::refused)?;
     let is_outbox = |oid| outbox.tables.iter().flat_map(|it| &it.catalog.members).any(|it| it.oid == oid);
     let mut layouts = HashMap::new();
     let mut ids = Vec::new();
@@ -69,7 +69,7 @@ pub(super) async fn events_without_rows(
             }
         }
         Message::Emitted { prefix, .. } | Message::EmittedTooLarge { prefix, .. } if is_in_gap => {
-            has_message |= Some(&*prefix) == attempt.config.published_message_prefix();
+            has_message |= Some(&*prefix) == attempt.connector.published_message_prefix();
         }
         _ => {}
     });
@@ -92,14 +92,14 @@ fn conclude(reading: Reading, has_found: bool) -> Result<EventsWithoutRows> {
 }
 
 /// Visits the slot's messages up to the present.
-async fn read(Attempt { config, control, .. }: &Attempt<'_>, visit: impl FnMut(Message)) -> Result<Reading> {
-    let (server, mut walsender) = server::connect(control.url(), &config.slot).await?;
+async fn read(Attempt { connector, control, .. }: &Attempt<'_>, visit: impl FnMut(Message)) -> Result<Reading> {
+    let (server, mut walsender) = server::connect(control.url(), &connector.slot).await?;
     let charset = Arc::new(Charset::load(control.client()).await?);
-    let decoding = Decoding { row_bytes_max: config.row_bytes_max, keeps_changes: false };
+    let decoding = Decoding { row_bytes_max: connector.row_bytes_max, keeps_changes: false };
     let reading = async {
         walsender.use_charset(charset).await?;
         walsender.refuse_lost_changes().await?;
-        let mut stream = walsender.stream((&config.slot, &config.publication), Lsn::ZERO, decoding).await?;
+        let mut stream = walsender.stream((&connector.slot, &connector.publication), Lsn::ZERO, decoding).await?;
         let outcome = read_until(&mut stream, server.flush_lsn, visit).await;
         stream.close().await;
         outcome

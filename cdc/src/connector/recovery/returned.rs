@@ -28,7 +28,7 @@ pub(super) struct ReturnedRows {
 impl ReturnedRows {
     /// `listed` are the undone records of the connector's topics.
     pub(super) async fn find(attempt: &Attempt<'_>, outbox: &Outbox<'_>, listed: &[&Records]) -> Result<Self> {
-        let Attempt { client, config, .. } = attempt;
+        let Attempt { client, connector, .. } = attempt;
         let (mut returned, mut events) = (Self::default(), Vec::new());
         for records in listed {
             let mut extent = Extent::of(client, &records.topic).await?;
@@ -37,7 +37,7 @@ impl ReturnedRows {
                 *offsets = offsets.start.max(records.span().start)..offsets.end.min(records.span().end);
             }
 
-            let mut reader = TopicReader::new(client, &records.topic, &extent).within(config.record_bytes_max());
+            let mut reader = TopicReader::new(client, &records.topic, &extent).within(connector.record_bytes_max());
             while let Some(polled) = reader.next().await? {
                 for record in polled.iter().filter(|record| records.contains(record)) {
                     let id = header(record, "id");

@@ -36,9 +36,9 @@ enum Finding {
 }
 
 /// Tells the process's subscriptions whether the database of a failed connector has gone back in time.
-pub(in crate::connector) async fn examine(config: &Connector, error: &ConnectorError) {
-    let lineage = config.status.lineage();
-    if !lineage.is_watched() || config.on_failure == OnFailure::Stop {
+pub(in crate::connector) async fn examine(connector: &Connector, error: &ConnectorError) {
+    let lineage = connector.status.lineage();
+    if !lineage.is_watched() || connector.on_failure == OnFailure::Stop {
         return;
     }
     if let ConnectorError::Row { .. } | ConnectorError::Table(_) | ConnectorError::Broker { position: Some(_), .. } =
@@ -48,7 +48,7 @@ pub(in crate::connector) async fn examine(config: &Connector, error: &ConnectorE
         return lineage.set(Lineage::Intact(Instant::now()));
     }
     let examining = async {
-        let attempt = Attempt::connect(config).await.ok()?;
+        let attempt = Attempt::connect(connector).await.ok()?;
         let found = find(&attempt).await.ok();
         attempt.client.shutdown().await;
         found
@@ -62,7 +62,7 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
         return Ok(Lineage::Unclear);
     }
     let intact = Lineage::Intact(Instant::now());
-    if attempt.config.capture.is_enabled() {
+    if attempt.connector.capture.is_enabled() {
         return Ok(match tables::cause(attempt).await? {
             Some(Cause::Rewound | Cause::Diverged) => Lineage::Rewound(advice(None)),
             Some(Cause::Replaced { .. } | Cause::UnknownFork) => Lineage::Unclear,
@@ -78,11 +78,11 @@ async fn find(attempt: &Attempt<'_>) -> Result<Lineage> {
 /// The meaning of a gap for the subscriptions.
 pub(super) async fn lineage(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Lineage> {
     let is_replaced = diagnosis.stored.as_ref().is_some_and(|it| it.progress.system_id != diagnosis.server.system_id);
-    let options = &attempt.config.recovery;
+    let options = &attempt.connector.recovery;
     let rewound = |time| Lineage::Rewound(if options.skips_undone { skipping_advice(time) } else { advice(time) });
     Ok(match judge(&diagnosis.assessment, is_replaced) {
         Finding::FailedOver if options.skips_undone => Lineage::Rewound(FAILOVER_ADVICE.to_owned()),
-        Finding::FailedOver if !attempt.config.recovers() => Lineage::Unclear,
+        Finding::FailedOver if !attempt.connector.recovers() => Lineage::Unclear,
         Finding::Intact | Finding::FailedOver => Lineage::Intact(Instant::now()),
         Finding::Unclear => Lineage::Unclear,
         Finding::Rewound => rewound(time_before_loss(attempt, diagnosis).await?),
@@ -166,7 +166,7 @@ async fn first_lost_ms(
     diagnosis: &Diagnosis,
     from_ms: i64,
 ) -> Result<Option<i64>> {
-    if attempt.config.router.event_timestamp.is_some() {
+    if attempt.connector.router.event_timestamp.is_some() {
         return Ok(None);
     }
     let mut earliest = std::collections::BTreeSet::new();

@@ -29,7 +29,7 @@ pub(super) async fn take_turn(config: &ConnectorConfig) -> Option<OwnedMutexGuar
 }
 
 /// Fails unless one slot is free beside the connector's. It first drops the backups' copies that are in the way.
-pub(super) async fn require(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
+pub(super) async fn require(attempt @ Attempt { connector, control, .. }: &Attempt<'_>) -> Result<()> {
     if has_room(attempt).await? {
         return Ok(());
     }
@@ -41,7 +41,7 @@ pub(super) async fn require(attempt @ Attempt { config, control, .. }: &Attempt<
         let statement =
             "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
         control.client().query(statement, &[&name]).await?;
-        tracing::info!(copy = name, slot = config.slot, "dropped a backup's copy to make room for the recovery");
+        tracing::info!(copy = name, slot = connector.slot, "dropped a backup's copy to make room for the recovery");
     }
     if has_room(attempt).await? {
         return Ok(());
@@ -52,21 +52,21 @@ pub(super) async fn require(attempt @ Attempt { config, control, .. }: &Attempt<
 
 /// The invalidated copies of all configured connectors come first, and then this connector's valid ones, which the recovery
 /// supersedes. Another connector's valid copy is the last resort, and that connector replaces it with an early backup.
-async fn expendable_copies(Attempt { config, control, .. }: &Attempt<'_>) -> Result<Vec<String>> {
+async fn expendable_copies(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Vec<String>> {
     let mut invalidated = Vec::new();
     let mut superseded = Vec::new();
     let mut replaceable = Vec::new();
     for row in control.client().query("select slot_name::text from pg_replication_slots where not active", &[]).await? {
         let name: String = row.try_get(0)?;
         let is_copy_of = |slot: &str| copy_name::parse(slot, &name).is_some();
-        let is_own = is_copy_of(&config.slot);
-        if !is_own && !config.deployment.configured.iter().any(|(slot, _)| is_copy_of(slot)) {
+        let is_own = is_copy_of(&connector.slot);
+        if !is_own && !connector.deployment.configured.iter().any(|(slot, _)| is_copy_of(slot)) {
             continue;
         }
         match slot_state(control, &name).await? {
             Some(state) if state.is_lost() => invalidated.push(name),
-            Some(state) if is_own && state.database == config.postgres.database() => superseded.push(name),
-            Some(_) if !is_own && is_source_active(control, config, &name).await? => replaceable.push(name),
+            Some(state) if is_own && state.database == connector.postgres.database() => superseded.push(name),
+            Some(_) if !is_own && is_source_active(control, connector, &name).await? => replaceable.push(name),
             _ => {}
         }
     }
@@ -82,8 +82,8 @@ async fn is_source_active(control: &Control, config: &ConnectorConfig, copy: &st
     Ok(slot_state(control, slot).await?.is_some_and(|state| state.active_pid.is_some()))
 }
 
-async fn has_room(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
+async fn has_room(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<bool> {
     let query = "select current_setting('max_replication_slots')::int - count(*) >= 2
         from pg_replication_slots where slot_name <> $1 and plugin is distinct from 'pgrepack'";
-    Ok(control.client().query_one(query, &[&config.slot]).await?.try_get(0)?)
+    Ok(control.client().query_one(query, &[&connector.slot]).await?.try_get(0)?)
 }

@@ -93,11 +93,11 @@ impl Cause {
 }
 
 impl NewSlot {
-    pub(super) async fn create(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<Self> {
+    pub(super) async fn create(attempt @ Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Self> {
         room::require(attempt).await?;
         // The slot waits for every transaction that has written by now.
         let before = sample(control).await?;
-        let (_, mut connection) = server::connect(control.url(), &config.slot).await?;
+        let (_, mut connection) = server::connect(control.url(), &connector.slot).await?;
         let name = format!("pillion_snapshot_{:016x}", rand::random::<u64>());
         let create = format!("CREATE_REPLICATION_SLOT {name} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT");
         let created = tokio::select! {
@@ -114,23 +114,23 @@ impl NewSlot {
     }
 
     /// Copies it to the connector's slot.
-    pub(super) async fn keep(&mut self, Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
-        let (from, to) = (literal(&self.name), literal(&config.slot));
+    pub(super) async fn keep(&mut self, Attempt { connector, control, .. }: &Attempt<'_>) -> Result<()> {
+        let (from, to) = (literal(&self.name), literal(&connector.slot));
         self.connection.command(&format!("SELECT pg_copy_logical_replication_slot({from}, {to}, false)")).await?;
-        Ok(crate::setup::enable_failover(control.url(), &config.slot).await?)
+        Ok(crate::setup::enable_failover(control.url(), &connector.slot).await?)
     }
 }
 
 /// Drops the connector's slot if it exists.
-pub(super) async fn remove(attempt @ Attempt { config, control, .. }: &Attempt<'_>) -> Result<()> {
+pub(super) async fn remove(attempt @ Attempt { connector, control, .. }: &Attempt<'_>) -> Result<()> {
     // The server may not have noticed the end of a probe yet. If the slot stays in use, the statement reports that.
     becomes_free(attempt).await;
     let query = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
-    Ok(control.client().query(query, &[&config.slot]).await.map(drop)?)
+    Ok(control.client().query(query, &[&connector.slot]).await.map(drop)?)
 }
 
-pub(super) async fn becomes_free(Attempt { config, control, .. }: &Attempt<'_>) -> bool {
-    tokio::time::timeout(RELEASE_TIMEOUT, preflight::until_slot_is_free(control, &config.slot)).await.is_ok()
+pub(super) async fn becomes_free(Attempt { connector, control, .. }: &Attempt<'_>) -> bool {
+    tokio::time::timeout(RELEASE_TIMEOUT, preflight::until_slot_is_free(control, &connector.slot)).await.is_ok()
 }
 
 /// Makes the comparison of [`Overlap`] without consuming the slot.
@@ -158,9 +158,9 @@ async fn has_diverged(attempt: &Attempt<'_>, server: &ServerIdentity, stored: &S
         field(2, 4),
         array(tables.iter().copied()),
         is('I'),
-        literal(&attempt.config.slot),
+        literal(&attempt.connector.slot),
         Lsn::new(end.max(last + 1)),
-        literal(&identifier(&attempt.config.publication)),
+        literal(&identifier(&attempt.connector.publication)),
         begin = is('B'),
         awaits_last = progress.commit_lsn >= confirmed,
         time_ms = stored.commit_time_ms().map_or("time_ms".to_owned(), |it| it.to_string()),
@@ -168,7 +168,7 @@ async fn has_diverged(attempt: &Attempt<'_>, server: &ServerIdentity, stored: &S
     Ok(ask(attempt.control.client(), &query).await?.first().and_then(|row| row.get(0)) == Some("t"))
 }
 
-async fn name_blockers(Attempt { config, control, .. }: &Attempt<'_>) -> Result<Infallible> {
+async fn name_blockers(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Infallible> {
     let query = "select coalesce((select format('process %s of database %s', pid, datname) from pg_stat_activity
         where backend_xid is not null order by age(backend_xid) desc limit 1), 'an entry of pg_prepared_xacts')";
     let mut backoff = Backoff::default();
@@ -179,6 +179,6 @@ async fn name_blockers(Attempt { config, control, .. }: &Attempt<'_>) -> Result<
         if backoff.should_log(&reason) {
             tracing::warn!("{reason}");
         }
-        config.status.set_error(&reason);
+        connector.status.set_error(&reason);
     }
 }

@@ -18,14 +18,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// `None` if there is no gap.
 pub(super) async fn cause(
-    attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>,
+    attempt @ Attempt { connector, control, cluster, client }: &Attempt<'_>,
 ) -> Result<Option<Cause>> {
-    let mut server = server::connect(control.url(), &config.slot).await?.0;
-    server.slot = slot_position(control, config).await?;
+    let mut server = server::connect(control.url(), &connector.slot).await?.0;
+    server.slot = slot_position(control, connector).await?;
     let name = attempt.name(&server.system_id);
     let stored = cluster.read_stored(client, &name).await?;
-    start::same_capture(config, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
-    let former = predecessor::find(client, config, &name).await?;
+    start::same_capture(connector, stored.as_ref().map(|it| &it.progress)).map_err(RecoveryError::refused)?;
+    let former = predecessor::find(client, connector, &name).await?;
     server.flush_lsn = server.flush_lsn.max(control.server_lsn().await?);
     match former {
         Some(was) if stored.is_none() => Ok(Some(Cause::Replaced { was, is: server.system_id })),
@@ -47,7 +47,7 @@ pub(super) async fn plan(attempt: &Attempt<'_>) -> Result<Option<Plan>> {
 }
 
 pub(super) async fn recover(
-    attempt @ Attempt { config, control, cluster, client }: &Attempt<'_>,
+    attempt @ Attempt { connector, control, cluster, client }: &Attempt<'_>,
 ) -> Result<Option<Plan>> {
     let Some(plan) = plan(attempt).await? else { return Ok(None) };
     if !has_slot(attempt).await? || probe::decoding_error(attempt).await?.is_some() {
@@ -55,13 +55,13 @@ pub(super) async fn recover(
         slot::remove(attempt).await?;
         new.keep(attempt).await?;
     }
-    let name = attempt.name(&server::connect(control.url(), &config.slot).await?.0.system_id);
+    let name = attempt.name(&server::connect(control.url(), &connector.slot).await?.0.system_id);
     let before = cluster.read_stored(client, &name).await?.map(|it| it.progress.end_lsn);
-    let mut config = (*config).clone();
-    (config.adopt_slot, config.accept_timeline) = (true, true);
+    let mut connector = (*connector).clone();
+    (connector.adopt_slot, connector.accept_timeline) = (true, true);
     let done = CancellationToken::new();
     let running = async {
-        let outcome = run::run(config.clone(), PostgresSource::new(&config), cluster, done.clone()).await;
+        let outcome = run::run(connector.clone(), PostgresSource::new(&connector), cluster, done.clone()).await;
         outcome.map_err(|error| RecoveryError::Publishing(Box::new(error)))
     };
     let recorded = async {
@@ -80,8 +80,8 @@ pub(super) async fn recover(
     Ok(Some(plan))
 }
 
-async fn has_slot(Attempt { config, control, .. }: &Attempt<'_>) -> Result<bool> {
-    match captured::slot(control.client(), &config.slot).await? {
+async fn has_slot(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<bool> {
+    match captured::slot(control.client(), &connector.slot).await? {
         Some((failure, _)) if !failure.is_lost_slot() => Err(RecoveryError::refused(failure)),
         failure => Ok(failure.is_none()),
     }

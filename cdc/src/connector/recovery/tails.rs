@@ -28,7 +28,7 @@ impl Retention {
 
 /// Visits the committed records from the first one of `from_ms` or later.
 pub(super) async fn read(
-    Attempt { client, config, .. }: &Attempt<'_>,
+    Attempt { client, connector, .. }: &Attempt<'_>,
     topic: &str,
     from_ms: i64,
     mut visit: impl FnMut(&ConsumedRecord) -> Result<()>,
@@ -38,14 +38,14 @@ pub(super) async fn read(
         extent => extent?,
     };
     // An event's own timestamp says nothing about when it was published.
-    let has_commit_times = config.router.event_timestamp.is_none() || topic == config.dead_letter_topic;
+    let has_commit_times = connector.router.event_timestamp.is_none() || topic == connector.dead_letter_topic;
     if has_commit_times && from_ms > 0 {
         let starts = client.admin().list_offsets(topic, Offset::Timestamp(from_ms)).await?;
         for ((_, range), start) in extent.0.iter_mut().zip(starts) {
             range.start = start.offset.unwrap_or(range.end);
         }
     }
-    let mut reader = TopicReader::new(client, topic, &extent).within(config.record_bytes_max());
+    let mut reader = TopicReader::new(client, topic, &extent).within(connector.record_bytes_max());
     while let Some(records) = reader.next().await? {
         records.iter().try_for_each(&mut visit)?;
     }

@@ -20,25 +20,25 @@ const DELAY_MIN: Duration = Duration::from_millis(200);
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
 pub(in crate::connector) async fn run(
-    mut config: Connector,
+    mut connector: Connector,
     cluster: &impl Cluster,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
-    let (status, mut backoff, mut had_no_gap) = (config.status.clone(), Backoff::default(), false);
+    let (status, mut backoff, mut had_no_gap) = (connector.status.clone(), Backoff::default(), false);
     // A flag that was left in the settings must not skip rows that can be recovered, so it only overrides a refusal.
-    let (mut flags, first_stage) = (choices(&config), status.start_stage());
-    (config.adopt_slot, config.accept_timeline) = (false, false);
+    let (mut flags, first_stage) = (choices(&connector), status.start_stage());
+    (connector.adopt_slot, connector.accept_timeline) = (false, false);
     loop {
         let streaming =
-            crate::connector::run::run(config.clone(), SnapshotSource::new(&config), cluster, cancelled.clone());
+            crate::connector::run::run(connector.clone(), SnapshotSource::new(&connector), cluster, cancelled.clone());
         let Err(mut error) = streaming.await else { return Ok(()) };
-        (config.adopt_slot, config.accept_timeline) = (false, false);
-        config.auto_init &= status.snapshot().sessions == 0;
+        (connector.adopt_slot, connector.accept_timeline) = (false, false);
+        connector.auto_init &= status.snapshot().sessions == 0;
         let mut is_resolved = false;
         if is_gap(&error) {
             status.set_state(State::WaitingForPostgres);
             status.set_error("it is recovering from the outbox table");
-            let Some(outcome) = cancelled.run_until_cancelled(recover(&config, &[])).await else { return Ok(()) };
+            let Some(outcome) = cancelled.run_until_cancelled(recover(&connector, &[])).await else { return Ok(()) };
             match outcome {
                 Ok(Some(_)) => (is_resolved, had_no_gap, backoff) = (true, false, Backoff::default()),
                 // Another process may have been quicker.
@@ -57,7 +57,7 @@ pub(in crate::connector) async fn run(
         if is_resolved {
             cancelled.run_until_cancelled(tokio::time::sleep(backoff.next_delay(DELAY_MIN, DELAY_MAX))).await;
         } else if flags != Choices::default() && status.start_stage() == first_stage {
-            Choices { adopt_slot: config.adopt_slot, accept_timeline: config.accept_timeline } =
+            Choices { adopt_slot: connector.adopt_slot, accept_timeline: connector.accept_timeline } =
                 std::mem::take(&mut flags);
         } else {
             status.set_error(&pillion_trace_context::causes::text(&error));

@@ -82,7 +82,7 @@ pub(super) struct Stream<'a, S, P: Publisher> {
 /// What a stream goes by.
 #[derive(Clone, Copy)]
 pub(super) struct Via<'a> {
-    pub(super) config: &'a Connector,
+    pub(super) connector: &'a Connector,
     pub(super) router: &'a Router,
     pub(super) relay: &'a Relay,
 }
@@ -112,15 +112,15 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let Beginning { confirmed, opened_lsn, published, published_to, is_adopted } = beginning;
         let overlap = Overlap::of(&published, publisher.commit_time(), confirmed);
         let reader = Reader::start(session, overlap, &published, published_to);
-        via.config.status.set_confirmed(published.end_lsn);
-        via.config.status.stream().set_acknowledged(&published);
+        via.connector.status.set_confirmed(published.end_lsn);
+        via.connector.status.stream().set_acknowledged(&published);
         let mut writer = Writer::new(*via, publisher, broker, refusals, published);
         if is_adopted {
             writer.require_commit();
         }
         Stream {
             via: *via,
-            tables: Tables::new(via.config),
+            tables: Tables::new(via.connector),
             changes: None,
             slot: confirmed,
             reader,
@@ -153,8 +153,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     /// Streams until something ends it. Rows may be left in flight: see [`leave`](Self::leave).
     pub(super) async fn run(&mut self, cancelled: &CancellationToken) -> Ended {
-        if self.via.config.capture.is_enabled() {
-            let starting = ChangeHandler::start(self.via.config, self.slot, &mut self.reader, &mut self.writer);
+        if self.via.connector.capture.is_enabled() {
+            let starting = ChangeHandler::start(self.via.connector, self.slot, &mut self.reader, &mut self.writer);
             match cancelled.run_until_cancelled(Box::pin(starting)).await {
                 Some(Ok(changes)) => self.changes = Some(Box::new(changes)),
                 Some(Err(ended)) => return ended,
@@ -164,7 +164,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let mut status = tokio::time::interval(STATUS_INTERVAL);
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
-        let handle = self.via.config.status.stream();
+        let handle = self.via.connector.status.stream();
         let (mut has_reported, mut is_caught_up) = (false, false);
         loop {
             has_reported = has_reported || self.report_lineage();
@@ -211,27 +211,27 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// Reports that the database has the published transactions, once the stream has shown it. Returns whether the report
     /// is final. A slot's watchdog renews it, whereas a poller shows it by continuing to poll.
     fn report_lineage(&self) -> bool {
-        let config = self.via.config;
-        let is_polled = config.source_options.mode == SourceMode::Polling;
+        let connector = self.via.connector;
+        let is_polled = connector.source_options.mode == SourceMode::Polling;
         // A dump that is restored into the same database shows only when the stream reaches it.
         let has_caught_up = self.decoded_lsn.max(self.writer.sent().end_lsn) >= self.opened_lsn;
         let is_intact =
             if is_polled { self.started.elapsed() >= FIRST_POLL_TIME } else { self.is_verified() && has_caught_up };
         if is_intact {
-            config.status.lineage().set(Lineage::Intact(Instant::now()));
+            connector.status.lineage().set(Lineage::Intact(Instant::now()));
         } else if self.is_verified() && self.started.elapsed() >= STATUS_INTERVAL {
             // A long backlog delays only the subscriptions that were restored themselves.
-            config.status.lineage().set(Lineage::Unclear);
+            connector.status.lineage().set(Lineage::Unclear);
         }
         is_intact && !is_polled
     }
 
     /// Lets the other connectors' timers run once the backlog is published. Returns whether it is.
     fn report_caught_up(&self) -> bool {
-        let status = &self.via.config.status;
+        let status = &self.via.connector.status;
         let is_idle =
             !self.writer.has_in_flight() && !self.writer.has_uncommitted() && self.reader.transaction().is_none();
-        let is_caught_up = if self.via.config.source_options.mode == SourceMode::Polling {
+        let is_caught_up = if self.via.connector.source_options.mode == SourceMode::Polling {
             is_idle && self.started.elapsed() >= FIRST_POLL_TIME && !status.flow().has_unreceived
         } else {
             let published = self.committed().end_lsn.max(if is_idle { self.decoded_lsn } else { Lsn::ZERO });
@@ -242,7 +242,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     }
 
     fn may_pause(&self) -> bool {
-        self.via.config.delivery == Delivery::AtLeastOnce && self.reader.transaction().is_none()
+        self.via.connector.delivery == Delivery::AtLeastOnce && self.reader.transaction().is_none()
     }
 
     /// Sends nothing during a backup's cut. At-least-once delivery has committed at the last transaction's end.
@@ -274,7 +274,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         for _ in 0..EVENTS_AT_ONCE {
             let Some(event) = next else { break };
             self.handle(event.map_err(Ended::Session)?).await?;
-            let must_pause = self.may_pause() && self.via.config.status.stream().is_pause_requested();
+            let must_pause = self.may_pause() && self.via.connector.status.stream().is_pause_requested();
             next = if self.writer.has_room() && !must_pause { self.reader.next_now() } else { None };
         }
         if let Some(event) = next {
@@ -329,15 +329,15 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     async fn tick(&mut self) -> Result<(), Ended> {
         self.writer.check_liveness();
-        self.via.config.status.set_server_lsn(self.reader.server_lsn());
+        self.via.connector.status.set_server_lsn(self.reader.server_lsn());
         let now = Instant::now();
         if self.reader.transaction().is_none() && !self.writer.has_in_flight() && !self.writer.has_uncommitted() {
-            let status = &self.via.config.status;
+            let status = &self.via.connector.status;
             // An earlier session's last commit may have succeeded without its acknowledgement.
             if status.source().lagging_since_ms().is_none() && now >= self.started + REPEAT_TIME {
                 status.set_pending(0);
             }
-            let stores_headers = self.via.config.delivery == Delivery::ExactlyOnce && self.writer.client().is_some();
+            let stores_headers = self.via.connector.delivery == Delivery::ExactlyOnce && self.writer.client().is_some();
             let is_anchor_due =
                 stores_headers && self.is_verified() && status.progress().is_horizon_due(self.committed());
             if status.progress().needs_commit() || is_anchor_due {
@@ -369,7 +369,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// Applies an outcome. A successful commit is confirmed to the slot and shown in the status.
     fn settled(&mut self, settled: Settled) -> Result<(), Ended> {
         let Some(reached) = self.writer.settle(settled)? else { return Ok(()) };
-        let (status, end_lsn) = (&self.via.config.status, reached.progress.end_lsn);
+        let (status, end_lsn) = (&self.via.connector.status, reached.progress.end_lsn);
         status.stream().set_acknowledged(&reached.progress);
         self.reader.confirm(end_lsn);
         status.set_confirmed(end_lsn);
@@ -390,7 +390,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     pub(super) async fn leave(&mut self, ended: Ended, cancelled: &CancellationToken) -> Ended {
         self.is_torn |= self.writer.is_mid_change();
         // After a gap, the progress lacks the hidden columns until the change handler has stored them again.
-        self.is_torn |= self.via.config.capture.is_enabled() && self.changes.is_none();
+        self.is_torn |= self.via.connector.capture.is_enabled() && self.changes.is_none();
         match ended {
             Ended::Cancelled | Ended::Fatal(_) => {
                 // What waits behind a refused row or commit may be accepted, and its progress would speak for both.
@@ -414,7 +414,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 };
                 settled.err().unwrap_or(ended)
             }
-            Ended::Publisher(error) if self.via.config.delivery == Delivery::ExactlyOnce => {
+            Ended::Publisher(error) if self.via.connector.delivery == Delivery::ExactlyOnce => {
                 let found = tokio::select! {
                     found = self.writer.find_refused() => found,
                     () = cancelled.cancelled() => return Ended::Cancelled,

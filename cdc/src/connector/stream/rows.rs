@@ -66,12 +66,12 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             Message::Type { id, schema, name } => self.tables.describe_type(id, &schema, &name),
             Message::Insert { relation_id, row } => self.insert(relation_id, &row).await?,
             Message::Emitted { transactional, lsn, prefix, content }
-                if Some(&*prefix) == self.via.config.published_message_prefix() =>
+                if Some(&*prefix) == self.via.connector.published_message_prefix() =>
             {
                 self.emitted(transactional, lsn, &content, None).await?;
             }
             Message::EmittedTooLarge { transactional, lsn, prefix, bytes, beginning }
-                if Some(&*prefix) == self.via.config.published_message_prefix() =>
+                if Some(&*prefix) == self.via.connector.published_message_prefix() =>
             {
                 self.emitted(transactional, lsn, &beginning, Some(bytes)).await?;
             }
@@ -89,7 +89,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     /// Finds out whether a table is the outbox's, unless that is known.
     async fn classify(&mut self, relation_id: u32) -> Result<(), Ended> {
         if let Some(candidate) = self.tables.candidate(relation_id, self.reader.transaction_id()) {
-            let (config, name) = (self.via.config, candidate.name.clone());
+            let (config, name) = (self.via.connector, candidate.name.clone());
             let membership = self.reader.classify(candidate).await?;
             if membership == Membership::Outbox {
                 from_catalog(self.tables.complete(relation_id, self.reader.transaction_id(), self.via)).await?;
@@ -105,7 +105,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     /// Reports the first skipped row of an outbox that the settings lack, and the first after each dismissal.
     fn report_if_skipped(&mut self, relation_id: u32) {
         // An earlier session has reported a transaction that the slot repeats.
-        let (is_repeated, progress) = (self.is_repeated(), self.via.config.status.progress());
+        let (is_repeated, progress) = (self.is_repeated(), self.via.connector.status.progress());
         if let Some(skipped) = self.tables.skipped(relation_id).filter(|_| !is_repeated)
             && (!std::mem::replace(&mut skipped.is_reported, true) || progress.gap().is_none())
         {
@@ -163,7 +163,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             && !self.writer.sent().is_read_from_table()
             && let Some(id) = &position.id
         {
-            let status = &self.via.config.status;
+            let status = &self.via.connector.status;
             status.table_restore().add_row(&position.table, id, self.reader.transaction_id());
             status.progress().row_sent(&position.table, id, self.reader.transaction_id(), time_ms);
         }
@@ -184,7 +184,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         position: &RowPosition,
         time_ms: i64,
     ) {
-        let status = &self.via.config.status;
+        let status = &self.via.connector.status;
         if let Some(event) = event.filter(|event| *event.topic != *BENCHMARK_TOPIC) {
             status.note_trace_context(event.trace.is_some() || error.is_some(), time_ms);
         }
@@ -224,10 +224,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if self.is_published(&position, || None)? {
             return Ok(());
         }
-        self.via.config.status.progress().message_received();
-        self.via.config.status.table_restore().request_check();
+        self.via.connector.status.progress().message_received();
+        self.via.connector.status.table_restore().request_check();
         if let Some(slot) = self.reader.other_message_publisher().await? {
-            return Err(Ended::Fatal(shared_prefix(&self.via.config.message_prefix, &slot)));
+            return Err(Ended::Fatal(shared_prefix(&self.via.connector.message_prefix, &slot)));
         }
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
             return self.poison(position, refusal.reason.into(), poison).await;
@@ -285,10 +285,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         };
         let position = RowPosition { id, ..position };
         let is_final = self.writer.refusal(&position).is_some_and(|refusal| refusal.is_final);
-        if self.via.config.on_error != OnError::DeadLetter {
+        if self.via.connector.on_error != OnError::DeadLetter {
             self.via.relay.reject(self.via.router.trace_of(&content), &position, Some(causes::text(&*reason)));
         }
-        match self.via.config.on_error {
+        match self.via.connector.on_error {
             OnError::Skip => {
                 self.writer.skip(position, &*reason);
                 // Rows that are left out take time too, and the cluster's transaction may be open all the while.
@@ -307,11 +307,11 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         content: PoisonContent<'_>,
     ) -> Result<(), Ended> {
         let reason = causes::text(reason);
-        let topic: Arc<str> = self.via.config.dead_letter_topic.as_str().into();
+        let topic: Arc<str> = self.via.connector.dead_letter_topic.as_str().into();
         tracing::warn!(row = %position, reason, %topic, "row sent to the dead-letter topic (on.error=dead-letter)");
         let commit_time_micros = self.reader.transaction().map_or(0, OpenTransaction::commit_time_micros);
         let source =
-            SourceName { system_id: self.writer.committed().system_id.clone(), slot: self.via.config.slot.clone() };
+            SourceName { system_id: self.writer.committed().system_id.clone(), slot: self.via.connector.slot.clone() };
         let poison = Poison {
             source: &source.transactional_id(),
             reason: &reason,

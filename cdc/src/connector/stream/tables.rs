@@ -119,16 +119,16 @@ impl Tables {
     pub(super) async fn complete(&mut self, id: u32, transaction_id: u32, via: &Via<'_>) -> Result<(), ControlError> {
         let Some(table) = self.by_id.get_mut(&id) else { return Ok(()) };
         let (TableState::Described(relation), Ok(layout)) = (&table.state, &table.layout) else { return Ok(()) };
-        let (config, key) = (via.config, &via.config.router.event_key);
+        let (connector, key) = (via.connector, &via.connector.router.event_key);
         let lacks_key = !layout.has_key() && !key.is_empty();
         if layout.has_key() {
-            config.status.progress().key_found(&table.name);
+            connector.status.progress().key_found(&table.name);
         }
-        let had_key = config.status.progress().has_had_key(&table.name);
-        if !lacks_key && !config.writes_schemas() {
+        let had_key = connector.status.progress().has_had_key(&table.name);
+        if !lacks_key && !connector.writes_schemas() {
             return Ok(());
         }
-        let control = Control::connect(&config.postgres).await?;
+        let control = Control::connect(&connector.postgres).await?;
         catalog::until_visible(control.client(), transaction_id).await?;
         if lacks_key
             && (had_key || TableDetails::load(control.client(), id).await?.is_some_and(|it| it.column(key).is_some()))
@@ -143,9 +143,10 @@ impl Tables {
             return Ok(());
         }
         if lacks_key {
-            config.status.progress().key_absent(&table.name);
+            connector.status.progress().key_absent(&table.name);
         }
-        table.layout = Ok(with_schemas(control.client(), config, relation, TableLayout::clone(layout)).await?.into());
+        table.layout =
+            Ok(with_schemas(control.client(), connector, relation, TableLayout::clone(layout)).await?.into());
         Ok(())
     }
 

@@ -73,7 +73,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         refusals: &'a mut Refusals,
         published: Progress,
     ) -> Self {
-        let config = via.config;
+        let config = via.connector;
         let mut unit = Unit::new(published.clone(), config.commit_interval, config.kafka.transaction_timeout);
         unit.set_limit(publisher.commit_bytes_max());
         refusals.begin_session();
@@ -170,7 +170,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
     /// Ends a Postgres transaction, and commits if that is due.
     pub(super) async fn end_transaction(&mut self, end_lsn: Lsn, commit_time_micros: i64) -> Result<(), Ended> {
         self.unit.end_transaction(end_lsn, commit_time_micros);
-        let is_due = self.via.config.delivery == Delivery::AtLeastOnce || self.is_commit_due(Instant::now());
+        let is_due = self.via.connector.delivery == Delivery::AtLeastOnce || self.is_commit_due(Instant::now());
         if is_due { self.commit().await } else { Ok(()) }
     }
 
@@ -178,9 +178,9 @@ impl<'a, P: Publisher> Writer<'a, P> {
     pub(super) async fn keep_alive(&mut self, wal_end: Lsn, is_urgent: bool) -> Result<(), Ended> {
         self.unit.keep_alive(wal_end, is_urgent);
         if self.unit.is_idle() && !self.has_in_flight() {
-            self.via.config.status.stream().set_idle(wal_end);
+            self.via.connector.status.stream().set_idle(wal_end);
         }
-        let at_least_once = self.via.config.delivery == Delivery::AtLeastOnce;
+        let at_least_once = self.via.connector.delivery == Delivery::AtLeastOnce;
         let is_due = self.unit.is_idle_due(Instant::now()) || (at_least_once && self.unit.is_idle());
         if is_due { self.commit().await } else { Ok(()) }
     }
@@ -209,7 +209,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         position: &RowPosition,
         commit_time_micros: i64,
     ) -> Result<Option<String>, Ended> {
-        self.via.config.status.received(commit_time_micros.div_euclid(1000));
+        self.via.connector.status.received(commit_time_micros.div_euclid(1000));
         match self.ensure_topic(&event.topic).await {
             Err(PublishError::RecordRefused(cause)) => return Ok(Some(causes::text(&*cause))),
             ensured => ensured.map_err(|error| not_sent(position.clone(), error))?,
@@ -229,7 +229,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         transaction: Option<&OpenTransaction>,
     ) -> Result<(), Ended> {
         let position = RowPosition { id: position.id.or_else(|| event.id().cloned()), ..position };
-        self.via.config.status.received(commit_time_micros.div_euclid(1000));
+        self.via.connector.status.received(commit_time_micros.div_euclid(1000));
         if let Err(error) = self.ensure_topic(&event.topic).await {
             return Err(not_sent(position, error));
         }
@@ -259,7 +259,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         self.open_change = Some((position.commit_lsn, position.ordinal));
         self.ensure_topic(&event.topic).await.map_err(|error| not_sent(position.clone(), error))?;
         let span = transaction.and_then(|open| {
-            self.via.config.status.received(open.commit_time_micros().div_euclid(1000));
+            self.via.connector.status.received(open.commit_time_micros().div_euclid(1000));
             self.via.relay.start_change(&mut event, position, open.commit_time_micros(), open.rows())
         });
         self.unit.add_bytes(event.size());
@@ -339,7 +339,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
             (false, false) => Asked::Nothing,
         };
         let ends_group = asked == Asked::Nothing
-            && self.via.config.delivery == Delivery::ExactlyOnce
+            && self.via.connector.delivery == Delivery::ExactlyOnce
             && bytes >= self.in_flight.group_bytes();
         let asked = if ends_group { Asked::Fate } else { asked };
         // Pinned here, or it would be copied, record and all, by each future that holds it.
@@ -516,14 +516,14 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// What follows from a record that was sent and not stored.
     fn not_delivered(&mut self, position: RowPosition, error: PublishError) -> Result<(), Ended> {
-        let config = self.via.config;
+        let connector = self.via.connector;
         match error {
             // What was sent after it is not undone, and need not be.
             PublishError::RecordRefused(reason)
-                if config.delivery == Delivery::AtLeastOnce && config.on_error == OnError::Skip =>
+                if connector.delivery == Delivery::AtLeastOnce && connector.on_error == OnError::Skip =>
             {
                 log_skipped(&position, &*reason);
-                config.status.add_skipped();
+                connector.status.add_skipped();
                 Ok(())
             }
             // What was sent after it may be acknowledged, and must not let a position pass this row.
@@ -537,7 +537,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// Logs the first payload that could not be expanded, and then at each doubling of their number.
     fn count_unexpanded(&self, position: &RowPosition) {
-        let status = &self.via.config.status;
+        let status = &self.via.connector.status;
         status.add_unexpanded_payload();
         let count = status.unexpanded_payloads();
         if count.is_power_of_two() {

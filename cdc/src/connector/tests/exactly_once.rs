@@ -35,7 +35,7 @@ async fn a_transaction_is_committed_with_the_progress_it_amounts_to() {
     assert_eq!(*running.cluster.flushes.lock(), 1, "rows and progress leave together");
     let kept = running.cluster.progress.lock().clone().unwrap();
     assert_eq!((kept.last_event_id.as_deref(), kept.system_id.as_str(), kept.timeline), (Some(&b"b"[..]), "7", 1));
-    let status = running.config.status.snapshot();
+    let status = running.connector.status.snapshot();
     assert_eq!((status.rows_published, status.transactions, status.commits), (2, 1, 1));
     running.stop().await.unwrap();
 }
@@ -226,7 +226,7 @@ async fn a_record_the_broker_refuses_is_left_out_and_its_neighbours_come_once() 
     let running = exactly_once(thrice(), &B_IS_REFUSED_TWICE, &[], OnError::Skip);
     running.until(|running| running.confirmed() == Some(11)).await;
     assert_eq!(running.stored(), ["a", "c"]);
-    assert_eq!(running.config.status.snapshot().rows_skipped, 1);
+    assert_eq!(running.connector.status.snapshot().rows_skipped, 1);
     running.stop().await.unwrap();
 }
 
@@ -263,7 +263,7 @@ async fn rows_no_record_can_be_made_of_go_to_the_dead_letter_topic_in_their_plac
     running.until(|running| running.confirmed() == Some(11)).await;
     assert_eq!(topics(&running), ["outbox.event.order", "outbox.dead-letter", "outbox.event.order"]);
     assert_eq!(progress(&running), Some((10, 3, 11)));
-    assert_eq!(running.config.status.snapshot().dead_letters, 1);
+    assert_eq!(running.connector.status.snapshot().dead_letters, 1);
     running.stop().await.unwrap();
 }
 

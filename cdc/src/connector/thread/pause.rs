@@ -43,12 +43,12 @@ struct Failure {
 
 /// Runs the connector until it is cancelled, however often it fails. A failure that coincides with the shutdown is
 /// retried by the next start, so it does not affect the exit code either.
-pub(super) async fn supervise(mut config: Connector, cancelled: CancellationToken) {
+pub(super) async fn supervise(mut connector: Connector, cancelled: CancellationToken) {
     let mut failure = None;
     loop {
         let outcome = tokio::select! {
-            outcome = super::attempt(config.clone(), &cancelled) => outcome,
-            never = watch_for_recovery(&config, &mut failure) => match never {},
+            outcome = super::attempt(connector.clone(), &cancelled) => outcome,
+            never = watch_for_recovery(&connector, &mut failure) => match never {},
         };
         let Err(error) = outcome else { return };
         if cancelled.is_cancelled() {
@@ -56,13 +56,13 @@ pub(super) async fn supervise(mut config: Connector, cancelled: CancellationToke
             return;
         }
         let mut current = Failure::report(failure.take(), &error);
-        config.status.set_paused(&current.reason);
+        connector.status.set_paused(&current.reason);
         let delay = current.backoff.next_delay(DELAY_MIN, DELAY_MAX);
-        let waiting = async { tokio::join!(sleep(delay), refresh_slot_status(&config)) };
+        let waiting = async { tokio::join!(sleep(delay), refresh_slot_status(&connector)) };
         if cancelled.run_until_cancelled(waiting).await.is_none() {
             return;
         }
-        revoke_used_permissions(&mut config);
+        revoke_used_permissions(&mut connector);
         failure = Some(current);
     }
 }
@@ -100,8 +100,8 @@ impl Failure {
 }
 
 /// Ends the pause once the running attempt has got past `failure`.
-async fn watch_for_recovery(config: &Connector, failure: &mut Option<Failure>) -> std::convert::Infallible {
-    let status = &config.status;
+async fn watch_for_recovery(connector: &Connector, failure: &mut Option<Failure>) -> std::convert::Infallible {
+    let status = &connector.status;
     while let Some(current) = failure {
         sleep(CHECK_INTERVAL).await;
         let state = status.attempt_state();
@@ -110,7 +110,7 @@ async fn watch_for_recovery(config: &Connector, failure: &mut Option<Failure>) -
             State::Stopped => {}
             _ => current.running_for = Duration::ZERO,
         }
-        if current.is_resolved(state, status.snapshot().confirmed_lsn, config.source_options.mode) {
+        if current.is_resolved(state, status.snapshot().confirmed_lsn, connector.source_options.mode) {
             tracing::info!("the connector has resumed");
             status.set_resumed();
             *failure = None;
@@ -120,36 +120,36 @@ async fn watch_for_recovery(config: &Connector, failure: &mut Option<Failure>) -
 }
 
 /// Keeps the lag and WAL metrics current: a paused connector's slot retains more and more WAL.
-pub(super) async fn refresh_slot_status(config: &Connector) {
-    if config.source_options.mode == SourceMode::Polling {
+pub(super) async fn refresh_slot_status(connector: &Connector) {
+    if connector.source_options.mode == SourceMode::Polling {
         return;
     }
     let query = async {
-        let control = Control::connect(&config.postgres).await?;
-        Ok::<_, ControlError>((control.server_lsn().await?, slot_state(&control, &config.slot).await?))
+        let control = Control::connect(&connector.postgres).await?;
+        Ok::<_, ControlError>((control.server_lsn().await?, slot_state(&control, &connector.slot).await?))
     };
     let Ok(Ok((server, slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await else { return };
-    config.status.set_slot_lost(slot.as_ref().is_none_or(|slot| slot.wal_status.as_deref() == Some("lost")));
+    connector.status.set_slot_lost(slot.as_ref().is_none_or(|slot| slot.wal_status.as_deref() == Some("lost")));
     let Some(slot) = slot else { return };
-    config.status.set_confirmed(slot.confirmed_flush);
-    config.status.set_server_lsn(server);
-    config.status.source().receive(slot.confirmed_flush);
-    config.status.source().sample(server);
-    config.status.set_retained(slot.restart.map_or(0, |restart| server.bytes_since(restart)));
+    connector.status.set_confirmed(slot.confirmed_flush);
+    connector.status.set_server_lsn(server);
+    connector.status.source().receive(slot.confirmed_flush);
+    connector.status.source().sample(server);
+    connector.status.set_retained(slot.restart.map_or(0, |restart| server.bytes_since(restart)));
 }
 
 /// A retry is not a new start. The operator allowed these for the situation at the start, and applying them to a later
 /// one would skip rows silently.
-pub(super) fn revoke_used_permissions(config: &mut Connector) {
-    let seen = config.status.snapshot();
-    config.adopt_slot &= seen.sessions == 0;
-    config.accept_timeline &= config.status.start_stage() == StartStage::Unverified;
+pub(super) fn revoke_used_permissions(connector: &mut Connector) {
+    let seen = connector.status.snapshot();
+    connector.adopt_slot &= seen.sessions == 0;
+    connector.accept_timeline &= connector.status.start_stage() == StartStage::Unverified;
     // Once the slot has existed, a new one would hide the rows that were lost with it.
     if seen.sessions > 0 || seen.confirmed_lsn > Lsn::ZERO {
-        config.auto_init = false;
+        connector.auto_init = false;
     }
     // Until the progress record names a row, only this setting identifies the rows that were published before.
     if seen.rows_published > 0 {
-        config.slot_start_lsn = None;
+        connector.slot_start_lsn = None;
     }
 }

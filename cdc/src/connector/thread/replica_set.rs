@@ -23,25 +23,25 @@ const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// [`Connector::run_while_leader`](crate::Connector::run_while_leader).
 pub(in crate::connector) async fn supervise(
-    mut config: Connector,
+    mut connector: Connector,
     replica_set: &str,
     leadership: watch::Receiver<Option<i32>>,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
     let terms = Terms(Some(leadership.clone()));
     loop {
-        config.status.stand_by();
+        connector.status.stand_by();
         let epoch = tokio::select! {
             biased;
             () = cancelled.cancelled() => return Ok(()),
             epoch = terms.begun() => epoch,
-            never = wait_for_slot(&config) => match never {},
+            never = wait_for_slot(&connector) => match never {},
         };
         tracing::info!(epoch, "this member is the leader, so the connector starts");
-        config.leadership = Some(Leadership::new(replica_set, &config.slot, epoch));
-        config.status.stream().begin_term(epoch, leadership.clone());
+        connector.leadership = Some(Leadership::new(replica_set, &connector.slot, epoch));
+        connector.status.stream().begin_term(epoch, leadership.clone());
         let stop = cancelled.child_token();
-        let mut running = Box::pin(suspension::supervise(config.clone(), stop.clone()));
+        let mut running = Box::pin(suspension::supervise(connector.clone(), stop.clone()));
         if let Some(outcome) = terms.run_in(epoch, &mut running).await {
             return outcome;
         }
@@ -51,9 +51,9 @@ pub(in crate::connector) async fn supervise(
         }
         tracing::info!("this member is no longer the leader, so the connector is on standby");
         // `auto.init` also adds new tables to the publication, which must not depend on which member leads.
-        let auto_init = config.auto_init;
-        super::pause::revoke_used_permissions(&mut config);
-        config.auto_init = auto_init;
+        let auto_init = connector.auto_init;
+        super::pause::revoke_used_permissions(&mut connector);
+        connector.auto_init = auto_init;
     }
 }
 
@@ -65,11 +65,12 @@ impl PostgresUrl {
 }
 
 /// Notes the slot's position once it exists. From then on, a service beside a follower may write events.
-async fn wait_for_slot(config: &Connector) -> Infallible {
-    while config.source_options.mode != SourceMode::Polling && config.status.snapshot().confirmed_lsn == Lsn::ZERO {
-        let query = async { slot_state(&Control::connect(&config.postgres).await?, &config.slot).await };
+async fn wait_for_slot(connector: &Connector) -> Infallible {
+    while connector.source_options.mode != SourceMode::Polling && connector.status.snapshot().confirmed_lsn == Lsn::ZERO
+    {
+        let query = async { slot_state(&Control::connect(&connector.postgres).await?, &connector.slot).await };
         if let Ok(Ok(Some(slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await {
-            config.status.set_confirmed(slot.confirmed_flush);
+            connector.status.set_confirmed(slot.confirmed_flush);
         }
         sleep(SLOT_POLL_INTERVAL).await;
     }

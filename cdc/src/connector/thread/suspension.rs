@@ -19,20 +19,20 @@ use crate::status::{StartStage, State};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs the connector whenever it is not suspended, until it is cancelled or fails.
-pub(super) async fn supervise(config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+pub(super) async fn supervise(connector: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     // It outlives the connector's attempts, because events become overdue during a pause.
-    let scheduler = schedule::run(&config);
+    let scheduler = schedule::run(&connector);
     tokio::select! {
-        outcome = Box::pin(run_unless_suspended(config, cancelled)) => outcome,
+        outcome = Box::pin(run_unless_suspended(connector, cancelled)) => outcome,
         never = scheduler => match never {},
     }
 }
 
-async fn run_unless_suspended(mut config: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
-    let status = config.status.clone();
+async fn run_unless_suspended(mut connector: Connector, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    let status = connector.status.clone();
     loop {
         let stop = cancelled.child_token();
-        let mut running = Box::pin(super::run_until_ended(config.clone(), stop.clone()));
+        let mut running = Box::pin(super::run_until_ended(connector.clone(), stop.clone()));
         tokio::select! {
             outcome = &mut running => return outcome,
             () = status.until_suspended(true) => stop.cancel(),
@@ -48,22 +48,22 @@ async fn run_unless_suspended(mut config: Connector, cancelled: CancellationToke
             biased;
             () = cancelled.cancelled() => return Ok(()),
             () = status.until_suspended(false) => {}
-            never = keep_metrics_current(&config) => match never {},
+            never = keep_metrics_current(&connector) => match never {},
         }
         tracing::info!("the connector is resuming on request");
         status.set_state(State::Starting);
-        let permissions = (config.adopt_slot, config.accept_timeline);
-        revoke_used_permissions(&mut config);
+        let permissions = (connector.adopt_slot, connector.accept_timeline);
+        revoke_used_permissions(&mut connector);
         // Until something is committed, the start that these allowed has left no progress to continue from.
         if status.start_stage() < StartStage::Committed {
-            (config.adopt_slot, config.accept_timeline) = permissions;
+            (connector.adopt_slot, connector.accept_timeline) = permissions;
         }
     }
 }
 
-async fn keep_metrics_current(config: &Connector) -> Infallible {
+async fn keep_metrics_current(connector: &Connector) -> Infallible {
     loop {
-        refresh_slot_status(config).await;
+        refresh_slot_status(connector).await;
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }

@@ -56,12 +56,12 @@ pub(crate) async fn retired_producer_ids(client: &Client, config: &ConnectorConf
 }
 
 /// Adds the topics in the stored progress to the connector's status.
-pub(crate) async fn recall_destinations(config: &Connector) {
-    let Ok(client) = KafkaCluster::new(config).command_client().await else { return };
+pub(crate) async fn recall_destinations(connector: &Connector) {
+    let Ok(client) = KafkaCluster::new(connector).command_client().await else { return };
     let topics = client.admin().list_topics().await.unwrap_or_default();
-    for topic in progress_topics(config, &topics) {
-        let headers = own_headers(&client, config, topic).await;
-        add_destinations(&config.status, &headers.unwrap_or_default());
+    for topic in progress_topics(connector, &topics) {
+        let headers = own_headers(&client, connector, topic).await;
+        add_destinations(&connector.status, &headers.unwrap_or_default());
     }
     client.shutdown().await;
 }

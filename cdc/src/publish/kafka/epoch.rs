@@ -39,8 +39,8 @@ pub(super) async fn take_id(
     let cause = format!(
         "partition {topic}-{partition} has a later producer epoch than the transaction coordinator. The broker was probably restored from a copy that was taken while it was running, so its topics may lack or repeat events"
     );
-    let repair = repair_advice(cluster.config.capture.is_enabled());
-    if !cluster.config.adopt_slot {
+    let repair = repair_advice(cluster.connector.capture.is_enabled());
+    if !cluster.connector.adopt_slot {
         let fix = format!("Start once with --adopt-slot (adopt.slot=true), then {repair}. See {RESTORE_GUIDE}");
         return Err(PublishError::Refused(format!("{cause}. {fix}").into()));
     }

@@ -50,7 +50,7 @@ mod tests;
 
 /// The cluster a configuration names.
 pub(crate) struct KafkaCluster {
-    config: Connector,
+    connector: Connector,
     /// Of all its publishers.
     partition_counts: Arc<Mutex<PartitionCounts>>,
     commit_limit: Arc<Mutex<CommitLimit>>,
@@ -91,10 +91,10 @@ impl KafkaCluster {
     }
 
     /// For publishing as this connector.
-    pub(crate) fn of(config: &Connector) -> KafkaCluster {
-        let commit_limit = Arc::new(Mutex::new(CommitLimit::new(config.kafka.transaction_timeout)));
+    pub(crate) fn of(connector: &Connector) -> KafkaCluster {
+        let commit_limit = Arc::new(Mutex::new(CommitLimit::new(connector.kafka.transaction_timeout)));
         KafkaCluster {
-            config: config.clone(),
+            connector: connector.clone(),
             partition_counts: Arc::default(),
             commit_limit,
             last_commit: LastCommit::default(),
@@ -115,8 +115,8 @@ impl KafkaCluster {
 
     async fn connect_client(&self, adjust: fn(&mut ClientConfig)) -> Result<Client, ClientError> {
         let mut config = ClientConfig {
-            connections_max_idle: self.config.kafka.connections_max_idle,
-            max_request_size: self.config.kafka.max_request_size,
+            connections_max_idle: self.connector.kafka.connections_max_idle,
+            max_request_size: self.connector.kafka.max_request_size,
             stop_on_cluster_change: true,
             reads_whole_log: true,
             ..self.client_config()
@@ -140,7 +140,7 @@ impl KafkaCluster {
         client: &Client,
         source: &SourceName,
     ) -> Result<Option<Stored>, PublishError> {
-        let topic = self.config.kafka.progress_topic(source);
+        let topic = self.connector.kafka.progress_topic(source);
         let exists = progress_topic::exists(&client.admin(), &topic).await.map_err(of_admin)?;
         progress_topic::find(client, source, &topic, exists).await
     }
@@ -153,8 +153,8 @@ impl KafkaCluster {
         source: &SourceName,
     ) -> Result<(), PublishError> {
         // The new names come first, because the ACLs may not allow them.
-        let topic = self.config.kafka.progress_topic(source);
-        progress_topic::ensure(&client.admin(), &topic, &self.config.topic_creation).await?;
+        let topic = self.connector.kafka.progress_topic(source);
+        progress_topic::ensure(&client.admin(), &topic, &self.connector.topic_creation).await?;
         let producer = epoch::take_id(self, client, source).await?;
         epoch::take_id(self, client, former).await?;
         match self.read_stored(client, former).await? {
@@ -167,7 +167,7 @@ impl KafkaCluster {
 
     /// The settings of the connector's transactions.
     pub(crate) fn transactional_config(&self, transactional_id: String) -> TransactionalConfig {
-        let transaction_timeout = self.config.kafka.transaction_timeout;
+        let transaction_timeout = self.connector.kafka.transaction_timeout;
         let defaults = TransactionalConfig::new(transactional_id);
         let max_block = transaction_timeout.min(defaults.max_block).max(MAX_BLOCK_MIN);
         let mut producer = self.producer_config();
@@ -178,18 +178,18 @@ impl KafkaCluster {
     /// How to reach the cluster.
     pub(crate) fn client_config(&self) -> ClientConfig {
         ClientConfig {
-            bootstrap_servers: self.config.bootstrap_servers.clone(),
-            client_id: self.config.client_id.clone(),
-            security: self.config.security.clone(),
+            bootstrap_servers: self.connector.bootstrap_servers.clone(),
+            client_id: self.connector.client_id.clone(),
+            security: self.connector.security.clone(),
             ..ClientConfig::default()
         }
     }
 
     /// Memory for what is in flight, or for one row that is larger than all of that.
     fn producer_config(&self) -> ProducerConfig {
-        let buffer_memory = self.config.record_bytes_max();
-        let keeps_partitions = self.config.on_partitions_changed == OnPartitionsChanged::Stop;
-        let compression = self.config.kafka.compression;
+        let buffer_memory = self.connector.record_bytes_max();
+        let keeps_partitions = self.connector.on_partitions_changed == OnPartitionsChanged::Stop;
+        let compression = self.connector.kafka.compression;
         ProducerConfig { buffer_memory, keeps_partitions, compression, ..ProducerConfig::default() }
     }
 }
@@ -200,9 +200,9 @@ impl Cluster for KafkaCluster {
     async fn connect(&self, source: &SourceName) -> Result<KafkaPublisher, PublishError> {
         // A deleted topic then fails this publisher, and the next one creates it with its settings.
         let client = self.connect_client(|config| config.keeps_topics = true).await.map_err(of_client)?;
-        let topics = Topics::new(client.admin(), &self.config, Arc::clone(&self.partition_counts));
+        let topics = Topics::new(client.admin(), &self.connector, Arc::clone(&self.partition_counts));
         // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
-        let producer = match self.config.delivery {
+        let producer = match self.connector.delivery {
             Delivery::AtLeastOnce => KafkaProducer::Idempotent(client.producer(self.producer_config())),
             Delivery::ExactlyOnce => {
                 let transactions = Transactions::take_over(self, &client, &topics, source).await;
@@ -215,7 +215,7 @@ impl Cluster for KafkaCluster {
                 }
             }
         };
-        let (status, dead_letter_topic) = (self.config.status.clone(), self.config.dead_letter_topic.clone());
+        let (status, dead_letter_topic) = (self.connector.status.clone(), self.connector.dead_letter_topic.clone());
         Ok(KafkaPublisher { client, topics, producer, status, dead_letter_topic })
     }
 

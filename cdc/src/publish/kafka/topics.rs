@@ -53,25 +53,25 @@ pub(super) struct Topics {
 }
 
 impl Topics {
-    pub(super) fn new(admin: Admin, config: &Connector, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
+    pub(super) fn new(admin: Admin, connector: &Connector, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
         Topics {
             admin,
-            owner: super::predecessor::owner(config).header(),
-            creation: config.topic_creation.clone(),
-            permanent: config.outbox_retention.map(|_| config.dead_letter_topic.clone()),
-            letters: (!config.capture.is_enabled()).then(|| config.dead_letter_topic.clone()),
+            owner: super::predecessor::owner(connector).header(),
+            creation: connector.topic_creation.clone(),
+            permanent: connector.outbox_retention.map(|_| connector.dead_letter_topic.clone()),
+            letters: (!connector.capture.is_enabled()).then(|| connector.dead_letter_topic.clone()),
             rules: BTreeMap::new(),
             partition_counts,
-            on_partitions_changed: config.on_partitions_changed,
-            max_request_size: config.kafka.max_request_size,
+            on_partitions_changed: connector.on_partitions_changed,
+            max_request_size: connector.kafka.max_request_size,
             counted: BTreeMap::new(),
-            status: config.status.clone(),
-            declared: config.kafka.declared_topics.clone(),
-            keeps_original_partitions: config.kafka.keeps_original_partitions
-                && config.capture.is_enabled()
-                && config.on_partitions_changed == OnPartitionsChanged::Allow,
+            status: connector.status.clone(),
+            declared: connector.kafka.declared_topics.clone(),
+            keeps_original_partitions: connector.kafka.keeps_original_partitions
+                && connector.capture.is_enabled()
+                && connector.on_partitions_changed == OnPartitionsChanged::Allow,
             refused: BTreeSet::new(),
-            room: TopicRoom::of(config),
+            room: TopicRoom::of(connector),
         }
     }
 

@@ -69,7 +69,7 @@ impl Transactions {
         source: &SourceName,
     ) -> Result<Transactions, PublishError> {
         let producer = take_id(cluster, client, source).await?;
-        let topic = cluster.config.kafka.progress_topic(source);
+        let topic = cluster.connector.kafka.progress_topic(source);
         topics.ensure_progress(&topic).await?;
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
         let mut stored = progress_topic::find(client, source, &topic, true).await?;
@@ -92,9 +92,9 @@ impl Transactions {
         let headers = headers.unwrap_or_default();
         cluster.last_commit.reset(&topic, progress.as_ref().map(|it| (progress::encode(it), headers[..].into())));
         topics.resume(&headers);
-        cluster.config.status.progress().resume(&headers);
+        cluster.connector.status.progress().resume(&headers);
         let other_system = if progress.is_none() {
-            Box::pin(super::predecessor::find(client, &cluster.config, source)).await?
+            Box::pin(super::predecessor::find(client, &cluster.connector, source)).await?
         } else {
             None
         };
@@ -110,7 +110,7 @@ impl Transactions {
             topic: topic.into(),
             key,
             base: None,
-            writes_deltas: cluster.config.leadership.is_none(),
+            writes_deltas: cluster.connector.leadership.is_none(),
             progress,
             other_system,
             commit_time,

@@ -30,7 +30,7 @@ pub(crate) use reader::{Reader, emit_statement};
 
 /// Dropping it ends the reading task and closes its connection.
 pub(crate) struct Snapshots {
-    config: Connector,
+    connector: Connector,
     snapshotter: Snapshotter,
     detector: Detector,
     client: Option<Client>,
@@ -47,7 +47,7 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     /// `state` is from the progress record. `is_taken_over`: another connector has snapshotted the current tables.
     pub(crate) fn start(
-        config: &Connector,
+        connector: &Connector,
         url: &PostgresUrl,
         client: Option<Client>,
         state: Option<&str>,
@@ -56,7 +56,7 @@ impl Snapshots {
         let unreadable =
             "the snapshot state in the progress record cannot be read. If a newer pillion wrote it, run that one";
         let stored = state.map(|text| State::decode(text).ok_or_else(|| ReplicationError::Halted(unreadable.into())));
-        let (stored, options) = (stored.transpose()?, &config.capture.snapshot);
+        let (stored, options) = (stored.transpose()?, &connector.capture.snapshot);
         let is_taken_over = is_taken_over && stored.is_none();
         if is_taken_over && options.reads_tables() {
             tracing::info!(
@@ -64,13 +64,24 @@ impl Snapshots {
             );
         }
         let snapshotter =
-            Snapshotter::new(options, stored.unwrap_or_else(State::new).for_topics(&config.capture), is_taken_over);
+            Snapshotter::new(options, stored.unwrap_or_else(State::new).for_topics(&connector.capture), is_taken_over);
         let nonce = format!("{:032x}:", rand::random::<u128>());
         let ((reads, orders), (results, outcomes)) = (mpsc::channel(1), mpsc::channel(2));
         let (mut task, reading) = (JoinSet::new(), None);
-        task.spawn(Reader::new(config, url, options.chunk_rows_max).run(nonce.clone(), orders, results));
-        let (detector, config, started) = (Detector::new(config, url), config.clone(), Instant::now());
-        Ok(Snapshots { config, snapshotter, detector, client, started, nonce, reads, outcomes, reading, _task: task })
+        task.spawn(Reader::new(connector, url, options.chunk_rows_max).run(nonce.clone(), orders, results));
+        let (detector, connector, started) = (Detector::new(connector, url), connector.clone(), Instant::now());
+        Ok(Snapshots {
+            connector,
+            snapshotter,
+            detector,
+            client,
+            started,
+            nonce,
+            reads,
+            outcomes,
+            reading,
+            _task: task,
+        })
     }
 
     pub(crate) fn snapshotter(&self) -> &Snapshotter {
@@ -153,7 +164,7 @@ impl Snapshots {
 
     fn request(&mut self, content: &[u8]) {
         let (table, result) = match Request::decode(content) {
-            Ok(request) if request.slot != self.config.slot => return,
+            Ok(request) if request.slot != self.connector.slot => return,
             Ok(request) => (request.table.chars().take(200).collect(), self.snapshotter.request(request)),
             Err(reason) => (String::new(), Err(reason)),
         };
@@ -189,7 +200,7 @@ impl Snapshots {
 
     fn report(&mut self) {
         for (table, notice) in self.snapshotter.take_notices() {
-            let counters = self.config.status.table(&table, &self.config.capture.topic(&table));
+            let counters = self.connector.status.table(&table, &self.connector.capture.topic(&table));
             match notice {
                 Notice::Queued => counters.set_snapshot_state(TableSnapshotState::Pending),
                 Notice::NoKey => {

@@ -115,32 +115,37 @@ pub(crate) struct PollingSource {
 
 impl Options {
     /// What `config` says of them.
-    pub(crate) fn new(config: &Connector) -> Options {
-        let chosen = &config.source_options;
+    pub(crate) fn new(connector: &Connector) -> Options {
+        let chosen = &connector.source_options;
         Options {
-            url: config.postgres.clone(),
-            tables: config.tables.clone(),
-            publication: config.publication.clone(),
-            event_payload: config.router.event_payload.clone(),
-            event_id: config.router.event_id.clone(),
-            column: chosen.polling_column.clone().or_else(|| config.router.event_timestamp.clone()),
+            url: connector.postgres.clone(),
+            tables: connector.tables.clone(),
+            publication: connector.publication.clone(),
+            event_payload: connector.router.event_payload.clone(),
+            event_id: connector.router.event_id.clone(),
+            column: chosen.polling_column.clone().or_else(|| connector.router.event_timestamp.clone()),
             transaction_column: chosen.polling_transaction_column.clone(),
             interval: chosen.poll_interval,
-            row_bytes_max: config.row_bytes_max,
+            row_bytes_max: connector.row_bytes_max,
             publish_existing: chosen.snapshot == SnapshotMode::Initial,
             choices: Choices::default(),
             has_predecessor: false,
-            status: config.status.clone(),
+            status: connector.status.clone(),
         }
     }
 }
 
 impl PollingSource {
     /// The one that `config` describes.
-    pub(crate) fn new(config: &Connector) -> PollingSource {
-        let source = PollingSource::with(&config.slot, Options::new(config), config.auto_init);
-        let scheduling = config.schedule.table.is_some().then(|| config.clone());
-        PollingSource { leadership: config.leadership.clone(), scheduling, checked: Some(config.clone()), ..source }
+    pub(crate) fn new(connector: &Connector) -> PollingSource {
+        let source = PollingSource::with(&connector.slot, Options::new(connector), connector.auto_init);
+        let scheduling = connector.schedule.table.is_some().then(|| connector.clone());
+        PollingSource {
+            leadership: connector.leadership.clone(),
+            scheduling,
+            checked: Some(connector.clone()),
+            ..source
+        }
     }
 
     fn with(name: &str, options: Options, auto_init: bool) -> PollingSource {
@@ -257,21 +262,21 @@ impl ReplicationSource for PollingSource {
             let tables = self.options.tables.clone();
             let source = Source { tables, publication: String::new(), slot: self.name.clone() };
             setup::create_tables(&control, &source).await.map_err(of_control)?;
-            if let Some(config) = &self.scheduling {
-                setup::scheduled::auto_init(config).await.map_err(of_control)?;
+            if let Some(connector) = &self.scheduling {
+                setup::scheduled::auto_init(connector).await.map_err(of_control)?;
             }
         }
         // A table that goes missing from now on has taken rows with it.
         self.auto_init = false;
-        if let Some(config) = &self.checked {
+        if let Some(connector) = &self.checked {
             let catalog = self.reader.lock().await.catalog(control.client()).await.map_err(of_control)?;
-            let mut failures = columns::at_start(control.client(), &catalog, config).await.map_err(of_control)?;
-            if config.autocreate().is_some() {
+            let mut failures = columns::at_start(control.client(), &catalog, connector).await.map_err(of_control)?;
+            if connector.autocreate().is_some() {
                 self.options.publish_existing |= catalog.tables.is_empty();
                 failures.extend(catalog.unmatched.into_iter().map(|table| CheckFailure::NoTable { table }));
             }
             if !failures.is_empty() {
-                return Err(super::of_failures(config, failures, false));
+                return Err(super::of_failures(connector, failures, false));
             }
         }
         // Read first: the server that is identified next is then this one, or the first poll notices.
@@ -283,8 +288,8 @@ impl ReplicationSource for PollingSource {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let mut poller = Poller::new(control, self.options.clone(), sender.clone(), knows_flush);
         (poller.reader, poller.timeline, poller.instance) = (Arc::clone(&self.reader), server.timeline, Some(instance));
-        if let Some(config) = &self.scheduling {
-            config.status.set_baseline(Lsn::new(u64::MAX));
+        if let Some(connector) = &self.scheduling {
+            connector.status.set_baseline(Lsn::new(u64::MAX));
         }
         let waiting = Some((poller, lock, sender));
         Ok((server, PollingSession { waiting, database, task: None, events, last: Lsn::ZERO }))

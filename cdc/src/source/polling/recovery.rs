@@ -26,14 +26,14 @@ pub(crate) struct NewWindow {
 
 impl NewWindow {
     pub(crate) async fn open(
-        config: &Connector,
+        connector: &Connector,
         server: &ServerIdentity,
         stored: Option<&Progress>,
     ) -> Result<Self, ReplicationError> {
         let opening = async {
-            let control = Control::connect(&config.postgres).await?;
+            let control = Control::connect(&connector.postgres).await?;
             let knows_flush = identity::knows_flush(&control).await?;
-            let mut poller = Poller::new(control, Options::new(config), mpsc::channel(1).0, knows_flush);
+            let mut poller = Poller::new(control, Options::new(connector), mpsc::channel(1).0, knows_flush);
             poller.timeline = server.timeline;
             let look = poller.look_with(None).await?;
             let number = look.next.max(stored.map_or(0, |it| it.end_lsn.max(it.commit_lsn).as_u64() + 1));
@@ -79,7 +79,7 @@ pub(crate) async fn while_locked<T>(
 
 /// Whether a poller would start without a flag. `stored` may be the progress of a database that this one has replaced.
 pub(crate) async fn can_resume(
-    config: &Connector,
+    connector: &Connector,
     server: &ServerIdentity,
     stored: Option<&Progress>,
 ) -> Result<bool, ReplicationError> {
@@ -91,8 +91,8 @@ pub(crate) async fn can_resume(
         Some(stored) => stored,
         None => &Progress::up_to(server, Lsn::ZERO),
     };
-    let control = Control::connect(&config.postgres).await.map_err(of_control)?;
-    let options = Options { has_predecessor: true, ..Options::new(config) };
+    let control = Control::connect(&connector.postgres).await.map_err(of_control)?;
+    let options = Options { has_predecessor: true, ..Options::new(connector) };
     match check_resume(control, options, server.timeline, progress).await {
         Err(Stopped::Error(ReplicationError::Halted(_))) => Ok(false),
         outcome => outcome.map(|()| true).map_err(of_stopped),

@@ -35,8 +35,8 @@ pub(super) async fn refuse(
 }
 
 /// Drops the leftovers on the URL's other hosts, where they block the synchronization that the next failover needs.
-pub(super) async fn drop_stale_slots(config: Arc<Connector>) {
-    let (hosts, mut interval) = (config.postgres.each_host(), INTERVAL_MIN);
+pub(super) async fn drop_stale_slots(connector: Arc<Connector>) {
+    let (hosts, mut interval) = (connector.postgres.each_host(), INTERVAL_MIN);
     if hosts.len() == 1 {
         return;
     }
@@ -44,7 +44,7 @@ pub(super) async fn drop_stale_slots(config: Arc<Connector>) {
         tokio::time::sleep(interval).await;
         interval = INTERVAL_MAX.min(interval + INTERVAL_MIN);
         for host in &hosts {
-            if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, drop_stale_slot(&config, host)).await {
+            if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, drop_stale_slot(&connector, host)).await {
                 tracing::debug!(target: LOG_TARGET, %host, reason = error.safe_message(), "cannot check for a stale slot");
             }
         }
@@ -52,20 +52,20 @@ pub(super) async fn drop_stale_slots(config: Arc<Connector>) {
 }
 
 /// Drops it only while the connector streams from a later position of the same database system.
-async fn drop_stale_slot(config: &Connector, host: &PostgresUrl) -> Result<(), ControlError> {
-    let Some(session) = config.status.stream().session() else { return Ok(()) };
+async fn drop_stale_slot(connector: &Connector, host: &PostgresUrl) -> Result<(), ControlError> {
+    let Some(session) = connector.status.stream().session() else { return Ok(()) };
     let is_own = (session.url.host(), session.url.port()) == (host.host(), host.port());
-    if is_own || session.server.timeline == 1 || config.status.attempt_state() != State::Streaming {
+    if is_own || session.server.timeline == 1 || connector.status.attempt_state() != State::Streaming {
         return Ok(());
     }
     let statement = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots s
         where pg_is_in_recovery() and slot_name = $1 and database = current_database() and not active
           and to_jsonb(s)->>'failover' = 'true' and to_jsonb(s)->>'synced' = 'false' and confirmed_flush_lsn <= $2::pg_lsn
           and (select system_identifier::text from pg_control_system()) = $3";
-    let confirmed = config.status.snapshot().confirmed_lsn.to_string();
+    let confirmed = connector.status.snapshot().confirmed_lsn.to_string();
     let control = Control::connect(&host.clone().in_any_role()).await?;
-    if !control.client().query(statement, &[&config.slot, &confirmed, &session.server.system_id]).await?.is_empty() {
-        tracing::info!(target: LOG_TARGET, %host, slot = config.slot, "dropped the stale slot of a former primary");
+    if !control.client().query(statement, &[&connector.slot, &confirmed, &session.server.system_id]).await?.is_empty() {
+        tracing::info!(target: LOG_TARGET, %host, slot = connector.slot, "dropped the stale slot of a former primary");
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 /// One database's slot and publication.
 #[derive(Clone)]
 pub(crate) struct PostgresSource {
-    pub(crate) config: Arc<Connector>,
+    pub(crate) connector: Arc<Connector>,
     /// Whether a session has been opened. From then on nothing is created: a slot that goes missing has taken rows with
     /// it, and a new one would hide that.
     has_opened: bool,
@@ -67,13 +67,13 @@ impl ReplicationSource for PostgresSource {
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, PostgresSession), ReplicationError> {
         let control = self.prepare(true).await?;
-        if let Some(leadership) = &self.config.leadership {
+        if let Some(leadership) = &self.connector.leadership {
             leadership.evict_predecessors(control.client()).await;
         }
         let Started { identity, stream, walsender_pid, has_message_lock } = match self.start(&control, resume).await {
             Ok(started) => started,
             // The slot was dropped after the checks, which the next attempt repeats.
-            Err(error) if matches!(preflight::slot_state(&control, &self.config.slot).await, Ok(None)) => {
+            Err(error) if matches!(preflight::slot_state(&control, &self.connector.slot).await, Ok(None)) => {
                 return Err(ReplicationError::Lost(error.into()));
             }
             Err(error) => return Err(self.with_holder(error).await),
@@ -81,19 +81,19 @@ impl ReplicationSource for PostgresSource {
         // A recovery that began during the checks may have found the slot free. A later one waits for it.
         self.yield_to_recovery(&control).await?;
         // Read only now: whoever had the slot until a moment ago may have moved it, and published newer WAL.
-        let slot = slot_position(&control, &self.config).await.map_err(of_control)?;
+        let slot = slot_position(&control, &self.connector).await.map_err(of_control)?;
         let flush_lsn = identity.flush_lsn.max(control.server_lsn().await.map_err(of_control)?);
-        self.config.status.source().open(slot.confirmed, flush_lsn);
-        self.config.status.progress().connected(self.config.postgres.location());
+        self.connector.status.source().open(slot.confirmed, flush_lsn);
+        self.connector.status.progress().connected(self.connector.postgres.location());
         let url = control.url().clone();
         let mut monitor =
-            Monitor::new(control, &self.config, Arc::clone(&self.shared), stream.control(), walsender_pid);
+            Monitor::new(control, &self.connector, Arc::clone(&self.shared), stream.control(), walsender_pid);
         // Before anything is confirmed, which must not happen as a synchronous standby.
         // A problem is left to the next check: a walsender that has failed already has sent rows and the reason.
         let _ = monitor.check().await;
         self.has_opened = true;
-        self.config.status.set_confirmed(slot.confirmed);
-        self.config.status.stream().set_session(SlotSession {
+        self.connector.status.set_confirmed(slot.confirmed);
+        self.connector.status.stream().set_session(SlotSession {
             url: url.clone(),
             server: identity.clone(),
             walsender_pid,
@@ -101,7 +101,7 @@ impl ReplicationSource for PostgresSource {
         let session = PostgresSession::new(
             stream,
             Watchdog::start(monitor),
-            self.config.status.clone(),
+            self.connector.status.clone(),
             url,
             slot.confirmed,
             has_message_lock,
@@ -111,23 +111,23 @@ impl ReplicationSource for PostgresSource {
 
     async fn until_free(&mut self) {
         // What goes wrong here goes wrong again when the session is opened, and is told there.
-        if let Ok(control) = Control::connect(&self.config.postgres).await {
+        if let Ok(control) = Control::connect(&self.connector.postgres).await {
             tokio::select! {
-                _ = preflight::until_slot_is_free(&control, &self.config.slot) => {}
-                _ = stall::follow_holder(&control, &self.config) => {}
-                _ = Box::pin(standby::watch_holder(&control, &self.config)) => {}
-                never = keep_evicting(&control, self.config.leadership.as_ref()) => match never {},
+                _ = preflight::until_slot_is_free(&control, &self.connector.slot) => {}
+                _ = stall::follow_holder(&control, &self.connector) => {}
+                _ = Box::pin(standby::watch_holder(&control, &self.connector)) => {}
+                never = keep_evicting(&control, self.connector.leadership.as_ref()) => match never {},
             }
-            self.config.status.source().set_other_consumer(None);
+            self.connector.status.source().set_other_consumer(None);
         }
     }
 }
 
 impl PostgresSource {
-    pub(crate) fn new(config: &Connector) -> PostgresSource {
-        let tracker = Mutex::new(Tracker::new(&config.tables));
+    pub(crate) fn new(connector: &Connector) -> PostgresSource {
+        let tracker = Mutex::new(Tracker::new(&connector.tables));
         let (list, captured) = watch::channel(Selection::default());
-        let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
+        let tables = connector.capture.is_enabled().then(|| Mutex::new(TableWatch::new(connector, list)));
         let shared = Arc::new(SourceState {
             tracker,
             tables,
@@ -136,7 +136,7 @@ impl PostgresSource {
             pending_gap: parking_lot::Mutex::default(),
         });
         PostgresSource {
-            config: Arc::new(config.clone()),
+            connector: Arc::new(connector.clone()),
             has_opened: false,
             stale_slot_cleaner: None,
             shared,
@@ -147,29 +147,29 @@ impl PostgresSource {
     /// Sets up if asked to, and runs the checks that `pillion doctor` runs. Without the slot where that is created
     /// together with a snapshot.
     pub(crate) async fn prepare(&self, with_slot: bool) -> Result<Control, ReplicationError> {
-        let control = Control::connect(&self.config.postgres).await.map_err(of_control)?;
+        let control = Control::connect(&self.connector.postgres).await.map_err(of_control)?;
         self.yield_to_recovery(&control).await?;
         let is_standby = is_standby(&control).await.map_err(of_control)?;
         if is_standby {
-            demoted::refuse(&control, &self.config, self.stale_slot_cleaner.is_some()).await?;
+            demoted::refuse(&control, &self.connector, self.stale_slot_cleaner.is_some()).await?;
         }
         let recreates_slot = self.note_lost_slot(&control, with_slot && !is_standby).await.map_err(of_control)?;
-        let may_wait = is_standby && (self.has_opened || self.config.postgres.each_host().len() > 1);
+        let may_wait = is_standby && (self.has_opened || self.connector.postgres.each_host().len() > 1);
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
         if !is_standby && failures.iter().any(|failure| matches!(failure, CheckFailure::NotPublished { .. })) {
-            let catalog = Catalog::of(control.client(), &self.config.tables, &self.config.publication).await;
+            let catalog = Catalog::of(control.client(), &self.connector.tables, &self.connector.publication).await;
             Box::pin(self.publish_recreated(&control, &catalog.map_err(of_control)?)).await?;
             failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
         }
         if let Some(tables) = self.shared.tables.as_ref().filter(|_| failures.is_empty()) {
-            match tables.lock().await.prepare(&control, &self.config, !is_standby).await {
+            match tables.lock().await.prepare(&control, &self.connector, !is_standby).await {
                 Err(ReplicationError::Halted(reason)) if may_wait => return Err(ReplicationError::Lost(reason.into())),
                 outcome => failures.extend(outcome?),
             }
         }
         if recreates_slot {
-            let note = preflight::creation_note(&self.config.slot);
-            recreated_slot::store(control.client(), &note, self.config.status.progress().gap())
+            let note = preflight::creation_note(&self.connector.slot);
+            recreated_slot::store(control.client(), &note, self.connector.status.progress().gap())
                 .await
                 .map_err(of_control)?;
         }
@@ -184,16 +184,16 @@ impl PostgresSource {
                 )
                 .into(),
             )),
-            Some(_) => Err(super::of_failures(&self.config, failures, with_slot)),
+            Some(_) => Err(super::of_failures(&self.connector, failures, with_slot)),
         }
     }
 
     /// An ORM may drop its tables when the service stops. The connector of a Debezium file waits for any missing table, and
     /// `pillion dev` restarts its connectors by itself.
     async fn awaits_dropped_table(&self) -> bool {
-        self.config.autocreate().is_none()
-            && !self.config.tolerates_missing_columns
-            && self.config.status.snapshot().sessions > 0
+        self.connector.autocreate().is_none()
+            && !self.connector.tolerates_missing_columns
+            && self.connector.status.snapshot().sessions > 0
             && self.shared.tracker.lock().await.has_seen_published()
     }
 
@@ -206,7 +206,7 @@ impl PostgresSource {
         let mut has_added = false;
         for table in catalog.tables.iter().filter(|table| table.root().published.is_none()) {
             let former = self.shared.tracker.lock().await.last_published(table.name());
-            let outcome = recreated::publish(control, &self.config, table, former).await?;
+            let outcome = recreated::publish(control, &self.connector, table, former).await?;
             if let recreated::Outcome::Published { risk: Some(cause) } = outcome {
                 self.note_gap(cause);
             }
@@ -225,7 +225,7 @@ impl PostgresSource {
     }
 
     async fn yield_to_recovery(&self, control: &Control) -> Result<(), ReplicationError> {
-        if recovery::is_locked(control, &self.config).await.map_err(of_control)? {
+        if recovery::is_locked(control, &self.connector).await.map_err(of_control)? {
             return Err(ReplicationError::Lost("another process is recovering the outbox".into()));
         }
         Ok(())
@@ -233,7 +233,7 @@ impl PostgresSource {
 
     /// Accepts a gap if `auto.init` is about to recreate the slot and no progress record would show that.
     async fn note_lost_slot(&self, control: &Control, may_create: bool) -> Result<bool, ControlError> {
-        let Connector { config, status, .. } = &*self.config;
+        let Connector { config, status, .. } = &*self.connector;
         let ConnectorConfig { slot, delivery, auto_init, .. } = config;
         // `pillion dev` republishes the rows by itself.
         if *delivery != Delivery::AtLeastOnce || config.tolerates_missing_columns {
@@ -257,42 +257,44 @@ impl PostgresSource {
         with_slot: bool,
         is_standby: bool,
     ) -> Result<Vec<CheckFailure>, ControlError> {
-        let config = &*self.config;
+        let connector = &*self.connector;
         let mut failures = preflight::server(control).await?;
         if failures.is_empty() {
-            setup::disable_two_phase(control, &config.slot).await?;
-            if config.auto_init && !self.has_opened && !is_standby && self.shared.tables.is_none() {
-                setup::auto_init(control, config, with_slot).await?;
+            setup::disable_two_phase(control, &connector.slot).await?;
+            if connector.auto_init && !self.has_opened && !is_standby && self.shared.tables.is_none() {
+                setup::auto_init(control, connector, with_slot).await?;
             }
         }
         if self.shared.tables.is_some() {
             return Ok(failures);
         }
-        let catalog = self.shared.tracker.lock().await.refresh(control.client(), &config.publication).await?;
-        failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
+        let catalog = self.shared.tracker.lock().await.refresh(control.client(), &connector.publication).await?;
+        failures.extend(preflight::replicated(control.client(), connector, &catalog).await?);
         failures.retain(|failure| failure.check() != Check::Columns);
-        if !with_slot && config.autocreate().is_some() && catalog.publication.as_ref().is_some_and(|it| it.is_implicit)
+        if !with_slot
+            && connector.autocreate().is_some()
+            && catalog.publication.as_ref().is_some_and(|it| it.is_implicit)
         {
             // The slot need not wait for a table that the publication will cover.
             failures.retain(|failure| !matches!(failure, CheckFailure::NoTable { .. }));
         }
         if failures.iter().all(|failure| matches!(failure, CheckFailure::NoSlot { .. })) {
-            failures.extend(preflight::columns::at_start(control.client(), &catalog, config).await?);
+            failures.extend(preflight::columns::at_start(control.client(), &catalog, connector).await?);
         }
         Ok(failures)
     }
 
     async fn start(&mut self, control: &Control, resume: Option<&Resume>) -> Result<Started, ReplicationError> {
-        let ConnectorConfig { slot, publication, row_bytes_max, .. } = &self.config.config;
+        let ConnectorConfig { slot, publication, row_bytes_max, .. } = &self.connector.config;
         let charset = match &self.charset {
             Some(charset) => Arc::clone(charset),
             None => Arc::new(Charset::load(control.client()).await.map_err(of_control)?),
         };
         self.charset = Some(Arc::clone(&charset));
         let mut walsender = in_time(Walsender::connect(control.url(), slot)).await?;
-        let lock = self.config.published_message_prefix().map(message_lock);
+        let lock = self.connector.published_message_prefix().map(message_lock);
         let lock = lock.map_or_else(|| "true".to_owned(), |key| format!("pg_try_advisory_lock({key})"));
-        let epoch = self.config.leadership.as_ref().map_or_else(|| "true".to_owned(), Leadership::session_lock);
+        let epoch = self.connector.leadership.as_ref().map_or_else(|| "true".to_owned(), Leadership::session_lock);
         let query = format!("SELECT pg_backend_pid(), pg_is_in_recovery(), {lock}, {epoch}");
         let state = in_time(walsender.command(&query)).await?;
         let is_true = |index: usize| state.get(index).is_some_and(|value| value == "t");
@@ -301,17 +303,17 @@ impl PostgresSource {
         if is_true(1) {
             walsender.guard_timeline(in_time(Walsender::connect(control.url(), slot)).await?, identity.timeline);
         } else {
-            let cleaner = tokio::spawn(demoted::drop_stale_slots(Arc::clone(&self.config)));
+            let cleaner = tokio::spawn(demoted::drop_stale_slots(Arc::clone(&self.connector)));
             self.stale_slot_cleaner = Some(Arc::new(AbortOnDropHandle::new(cleaner)));
         }
         in_time(walsender.use_charset(charset)).await?;
-        if self.config.recovers() && !self.config.capture.is_enabled() {
+        if self.connector.recovers() && !self.connector.capture.is_enabled() {
             in_time(walsender.refuse_lost_changes()).await?;
         } else if !self.may_skip_early_changes(control).await.map_err(of_control)? {
             in_time(walsender.refuse_skipped_changes()).await?;
         }
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
-        let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: self.config.capture.is_enabled() };
+        let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: self.connector.capture.is_enabled() };
         let stream = in_time(walsender.stream((slot, publication), position, decoding)).await?;
         Ok(Started { identity, stream, walsender_pid, has_message_lock: is_true(2) })
     }
@@ -319,9 +321,9 @@ impl PostgresSource {
     /// Whether the slot precedes the publication, but none of the changes in between can belong to the connector's tables.
     /// That happens when a script creates the slot, and a later migration creates the tables with their publication.
     async fn may_skip_early_changes(&self, control: &Control) -> Result<bool, ControlError> {
-        let ConnectorConfig { slot, publication, tables, .. } = &self.config.config;
+        let ConnectorConfig { slot, publication, tables, .. } = &self.connector.config;
         // `pillion dev` republishes the rows by itself.
-        if self.config.tolerates_missing_columns {
+        if self.connector.tolerates_missing_columns {
             return Ok(true);
         }
         let query = "select from pg_publication p, pg_replication_slots s
@@ -341,9 +343,9 @@ impl PostgresSource {
     /// Names who holds the slot, if that can be found out.
     async fn with_holder(&self, error: ReplicationError) -> ReplicationError {
         let ReplicationError::SlotBusy { reason } = error else { return error };
-        match preflight::slot_holder(&self.config.postgres, &self.config.slot).await {
+        match preflight::slot_holder(&self.connector.postgres, &self.connector.slot).await {
             Ok(Some(holder)) => {
-                ReplicationError::SlotBusy { reason: format!("slot {} is held by {holder}", self.config.slot) }
+                ReplicationError::SlotBusy { reason: format!("slot {} is held by {holder}", self.connector.slot) }
             }
             _ => ReplicationError::SlotBusy { reason },
         }

@@ -27,12 +27,12 @@ pub(crate) async fn sample(control: &Control) -> Result<Sample, ControlError> {
 }
 
 /// Records a gap if a table has joined the publication since the horizon, and has rows that were written in between.
-pub(super) async fn check_joined_tables(control: &Control, config: &Connector, catalog: &Catalog, now: Sample) {
+pub(super) async fn check_joined_tables(control: &Control, connector: &Connector, catalog: &Catalog, now: Sample) {
     // `pillion dev` republishes such rows by itself.
-    if config.tolerates_missing_columns {
+    if connector.tolerates_missing_columns {
         return;
     }
-    let (status, next) = (&config.status, now.next_xid);
+    let (status, next) = (&connector.status, now.next_xid);
     // A table that joined after the sample looks old, and is left to the next check.
     let joined = |member: &Member| {
         let added_by = member.published.as_ref().and_then(|it| it.added_by);
@@ -66,9 +66,9 @@ pub(crate) async fn obstacle(control: &Control, catalog: &Catalog) -> Result<Opt
 }
 
 /// Takes the slot's recovery lock until the connection ends. A later leader of a replica set can end that connection.
-pub(crate) async fn try_lock(control: &Control, config: &Connector) -> Result<bool, ControlError> {
-    let epoch = config.leadership.as_ref().map_or("true".to_owned(), |it| it.session_lock());
-    let query = format!("select pg_try_advisory_lock({}), {epoch}", key(config));
+pub(crate) async fn try_lock(control: &Control, connector: &Connector) -> Result<bool, ControlError> {
+    let epoch = connector.leadership.as_ref().map_or("true".to_owned(), |it| it.session_lock());
+    let query = format!("select pg_try_advisory_lock({}), {epoch}", key(connector));
     control.client().batch_execute("SET idle_session_timeout = 0").await?;
     // A failed connector holds it for a moment at each retry.
     for _ in 0..LOCK_ATTEMPTS {
@@ -81,10 +81,10 @@ pub(crate) async fn try_lock(control: &Control, config: &Connector) -> Result<bo
 }
 
 /// Whether another process is recovering, whose producer must not be fenced.
-pub(super) async fn is_locked(control: &Control, config: &Connector) -> Result<bool, ControlError> {
-    let query = format!("select not pg_try_advisory_xact_lock_shared({})", key(config));
+pub(super) async fn is_locked(control: &Control, connector: &Connector) -> Result<bool, ControlError> {
+    let query = format!("select not pg_try_advisory_xact_lock_shared({})", key(connector));
     let is_locked = control.client().query_one(&query, &[]).await?.try_get(0)?;
-    if is_locked && let Some(leadership) = &config.leadership {
+    if is_locked && let Some(leadership) = &connector.leadership {
         leadership.evict_predecessors(control.client()).await;
     }
     Ok(is_locked)

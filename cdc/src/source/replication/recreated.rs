@@ -74,15 +74,15 @@ fn is_allowed(config: &ConnectorConfig, former: Option<PublishedTable>) -> bool 
 /// Adds `table` to the publication together with its rows, if it has replaced the outbox.
 pub(super) async fn publish(
     control: &Control,
-    config: &Connector,
+    connector: &Connector,
     table: &OutboxTable,
     former: Option<PublishedTable>,
 ) -> Result<Outcome, ReplicationError> {
-    let candidate = Candidate { client: control.client(), config, table, former };
-    if !is_allowed(config, former) || !candidate.is_new().await.map_err(of_control)? {
+    let candidate = Candidate { client: control.client(), config: connector, table, former };
+    if !is_allowed(connector, former) || !candidate.is_new().await.map_err(of_control)? {
         return Ok(Outcome::Unchanged);
     }
-    let last_id = last_published_id(control, config, table).await?;
+    let last_id = last_published_id(control, connector, table).await?;
     let outcome = candidate.add(last_id.as_deref()).await;
     let end = if outcome.is_ok() { "COMMIT" } else { "ROLLBACK" };
     control.client().batch_execute(end).await.map_err(|error| of_control(error.into()))?;
@@ -109,17 +109,17 @@ fn is_conflict(error: &ControlError) -> bool {
 
 async fn last_published_id(
     control: &Control,
-    config: &Connector,
+    connector: &Connector,
     table: &OutboxTable,
 ) -> Result<Option<String>, ReplicationError> {
     let name = table.name().to_string();
-    let streamed = config.status.progress().anchor().current.witnesses.get(&name).map(|witness| witness.id.clone());
-    if streamed.is_some() || config.delivery == Delivery::AtLeastOnce {
+    let streamed = connector.status.progress().anchor().current.witnesses.get(&name).map(|witness| witness.id.clone());
+    if streamed.is_some() || connector.delivery == Delivery::AtLeastOnce {
         return Ok(streamed);
     }
     let unreadable = |reason| ReplicationError::Lost(format!("the stored progress cannot be read: {reason}").into());
-    let source = super::source_name(control, config).await?;
-    let progress = inspection::progress(config, &source).await.map_err(unreadable)?;
+    let source = super::source_name(control, connector).await?;
+    let progress = inspection::progress(connector, &source).await.map_err(unreadable)?;
     Ok(progress.and_then(|it| it.last_event_id).map(|id| String::from_utf8_lossy(&id).into_owned()))
 }
 

@@ -29,7 +29,7 @@ const PAUSE_FACTOR: u32 = 20;
 const SAMPLE_ROWS_MAX: usize = 256;
 
 pub(super) struct RowWatch {
-    config: Arc<Connector>,
+    connector: Arc<Connector>,
     /// The SQL name of the outbox table, by the name of each of its members.
     tables: BTreeMap<String, String>,
     sample: Vec<PublishedRow>,
@@ -43,12 +43,12 @@ pub(super) struct RowWatch {
 }
 
 impl RowWatch {
-    pub(super) fn new(config: &Arc<Connector>) -> Self {
+    pub(super) fn new(connector: &Arc<Connector>) -> Self {
         // A failover may have lost the rows of the previous session.
-        config.status.table_restore().take_rows();
+        connector.status.table_restore().take_rows();
         let now = Instant::now();
         Self {
-            config: Arc::clone(config),
+            connector: Arc::clone(connector),
             tables: BTreeMap::new(),
             sample: Vec::new(),
             sampled_snapshot: String::new(),
@@ -62,7 +62,7 @@ impl RowWatch {
 
     /// Takes the current tables, checks that a recovery can read and order them, and asks for a check of the rows.
     pub(super) async fn update_tables(&mut self, control: &Control, catalog: &Catalog) -> Result<(), ControlError> {
-        let restore = self.config.status.table_restore();
+        let restore = self.connector.status.table_restore();
         if !restore.is_enabled() {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl RowWatch {
             let mut is_fit = preflight::unreadable(control.client(), catalog).await?.is_empty()
                 && super::recovery::obstacle(control, catalog).await?.is_none();
             for table in &catalog.tables {
-                let chronology = Chronology::read(control.client(), table.name(), &self.config.router).await?;
+                let chronology = Chronology::read(control.client(), table.name(), &self.connector.router).await?;
                 is_fit &= chronology.has_exact_order(catalog.tables.len());
             }
             restore.set_unfit(!is_fit);
@@ -85,7 +85,7 @@ impl RowWatch {
     }
 
     pub(super) async fn until_due(&self) {
-        let restore = self.config.status.table_restore();
+        let restore = self.connector.status.table_restore();
         if !restore.is_enabled() || self.has_stored_note {
             return std::future::pending().await;
         }
@@ -95,13 +95,13 @@ impl RowWatch {
 
     /// Records it if an event has no row. After an error, such as a migration's lock, the rows are checked with the sample.
     pub(super) async fn check(&mut self, control: &Control) {
-        let config = Arc::clone(&self.config);
-        let progress = config.status.progress();
+        let connector = Arc::clone(&self.connector);
+        let progress = connector.status.progress();
         let is_known = || progress.anchor().has_events_without_rows();
         let started = Instant::now();
-        let mut new = config.status.table_restore().take_rows();
+        let mut new = connector.status.table_restore().take_rows();
         // The service may have deleted rows before this session. A witness counts once the server is known to have had it.
-        if !self.has_witnesses && matches!(config.status.lineage().get(), Lineage::Intact(_)) {
+        if !self.has_witnesses && matches!(connector.status.lineage().get(), Lineage::Intact(_)) {
             self.has_witnesses = true;
             for (table, Witness { id, xid, time_ms }) in progress.anchor().current.witnesses {
                 let published = UNIX_EPOCH + Duration::from_millis(time_ms.unsigned_abs());
@@ -117,8 +117,8 @@ impl RowWatch {
         self.add_to_sample(new);
         if is_known() {
             let note = DatabaseNote::EventsWithoutRows;
-            if matches!(note.load(control, &config.slot).await, Ok(0)) {
-                note.store(control, &config.slot, UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64).await;
+            if matches!(note.load(control, &connector.slot).await, Ok(0)) {
+                note.store(control, &connector.slot, UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64).await;
                 tracing::info!(target: LOG_TARGET, "the service emits logical messages or deletes outbox rows, so backups now keep a copy of the slot");
             }
             self.has_stored_note = true;
@@ -127,7 +127,7 @@ impl RowWatch {
 
     async fn lacks_row(&mut self, control: &Control, new: &[PublishedRow]) -> Result<bool, ControlError> {
         // Pruning deletes no row within its retention after the publication.
-        let age_max = self.config.outbox_retention.map_or(Duration::MAX, |retention| retention / 2);
+        let age_max = self.connector.outbox_retention.map_or(Duration::MAX, |retention| retention / 2);
         let is_young = |row: &PublishedRow| row.published.elapsed().unwrap_or_default() < age_max;
         self.sample.retain(is_young);
         if new.is_empty() && self.sample.is_empty() {
@@ -144,7 +144,7 @@ impl RowWatch {
                 ids.entry(table).or_default().insert(literal(&row.id));
             }
         }
-        let id = identifier(&self.config.router.event_id);
+        let id = identifier(&self.connector.router.event_id);
         for (table, ids) in ids {
             let count = ids.len();
             let list = Vec::from_iter(ids).join(", ");

@@ -33,13 +33,13 @@ pub(super) async fn explain(control: &Control, status: &Status, walsender_pid: i
 }
 
 /// Follows the progress of the client that holds the slot, which may be frozen or not be a connector at all.
-pub(super) async fn follow_holder(control: &Control, config: &Connector) -> Result<Infallible, ControlError> {
+pub(super) async fn follow_holder(control: &Control, connector: &Connector) -> Result<Infallible, ControlError> {
     loop {
-        if let Some(slot) = preflight::slot_state(control, &config.slot).await? {
+        if let Some(slot) = preflight::slot_state(control, &connector.slot).await? {
             let server = control.server_lsn().await?;
-            config.status.source().open(slot.confirmed_flush, server);
-            config.status.source().sample(server);
-            explain(control, &config.status, slot.active_pid.unwrap_or(0)).await;
+            connector.status.source().open(slot.confirmed_flush, server);
+            connector.status.source().sample(server);
+            explain(control, &connector.status, slot.active_pid.unwrap_or(0)).await;
         }
         tokio::time::sleep(STANDBY_INTERVAL).await;
     }

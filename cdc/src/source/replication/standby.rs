@@ -13,31 +13,31 @@ use crate::publish::inspection;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Records in the status whether the slot's changes go elsewhere.
-pub(super) async fn watch_holder(control: &Control, config: &Connector) -> Result<Infallible, ControlError> {
-    let first = confirmed(control, config).await?;
+pub(super) async fn watch_holder(control: &Control, connector: &Connector) -> Result<Infallible, ControlError> {
+    let first = confirmed(control, connector).await?;
     let mut previous = first;
     let mut verified = first;
     let mut source = None;
     loop {
-        let current = confirmed(control, config).await?;
-        let mut finding = preflight::foreign_holder(control.client(), &config.slot).await?;
+        let current = confirmed(control, connector).await?;
+        let mut finding = preflight::foreign_holder(control.client(), &connector.slot).await?;
         // A connector commits its progress before it confirms a position. The previous one leaves time for that to be visible.
-        if finding.is_none() && previous > verified && config.delivery == Delivery::ExactlyOnce {
+        if finding.is_none() && previous > verified && connector.delivery == Delivery::ExactlyOnce {
             if source.is_none() {
-                source = super::source_name(control, config).await.ok();
+                source = super::source_name(control, connector).await.ok();
             }
-            match published(config, source.as_ref()).await {
+            match published(connector, source.as_ref()).await {
                 Some(position) if position >= previous => verified = position,
                 Some(_) => {
-                    let holder = preflight::holder(control.client(), &config.slot).await?;
+                    let holder = preflight::holder(control.client(), &connector.slot).await?;
                     finding = holder.map(|holder| {
-                        format!("slot {} is in use by {holder}, whose progress is not in this cluster", config.slot)
+                        format!("slot {} is in use by {holder}, whose progress is not in this cluster", connector.slot)
                     });
                 }
                 None => {}
             }
         }
-        config.status.source().set_other_consumer(finding);
+        connector.status.source().set_other_consumer(finding);
         previous = current;
         tokio::time::sleep(INTERVAL).await;
     }

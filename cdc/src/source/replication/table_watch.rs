@@ -68,38 +68,38 @@ impl TableWatch {
     pub(super) async fn prepare(
         &mut self,
         control: &Control,
-        config: &Connector,
+        connector: &Connector,
         is_primary: bool,
     ) -> Result<Option<CheckFailure>, ReplicationError> {
         let client = control.client();
-        if is_primary && !self.has_started && may_create(control, config).await.map_err(of_control)? {
-            self.auto_init(control, config).await?;
+        if is_primary && !self.has_started && may_create(control, connector).await.map_err(of_control)? {
+            self.auto_init(control, connector).await?;
             self.adds_matches = true;
         }
-        match captured::slot(client, &config.slot).await.map_err(of_control)? {
+        match captured::slot(client, &connector.slot).await.map_err(of_control)? {
             Some((failure @ CheckFailure::SlotSynced { .. }, _)) => return Ok(Some(failure)),
             Some((_, slot)) => {
                 let is_first_start = slot.scope == Scope::Missing && !self.has_started;
-                let mut problems = self.reload(control, config).await.map_err(of_control)?;
+                let mut problems = self.reload(control, connector).await.map_err(of_control)?;
                 problems.push(slot);
                 return Err(not_ready(&fatal(&problems, is_first_start)));
             }
             None => {}
         }
-        if config.slot_start_lsn.is_some() && config.status.snapshot().sessions == 0 {
+        if connector.slot_start_lsn.is_some() && connector.status.snapshot().sessions == 0 {
             let tables = self.tracker.reload(client).await.map_err(of_control)?;
             if let Some(refusal) =
-                setup::publication::refusal(client, config, &tables.catalog).await.map_err(of_control)?
+                setup::publication::refusal(client, connector, &tables.catalog).await.map_err(of_control)?
             {
                 return Err(ReplicationError::Halted(refusal));
             }
         }
-        let problems = self.review(control, config, PREPARE_TIME_MAX).await.map_err(of_control)?;
+        let problems = self.review(control, connector, PREPARE_TIME_MAX).await.map_err(of_control)?;
         if !problems.is_empty() {
             return Err(not_ready(&problems));
         }
         if !self.has_started {
-            for warning in captured::warnings(config, self.tracker.tables()) {
+            for warning in captured::warnings(connector, self.tracker.tables()) {
                 tracing::warn!(target: LOG_TARGET, "{warning}");
             }
             self.has_started = true;
@@ -110,20 +110,21 @@ impl TableWatch {
     /// Creates the publication and the slot, and publishes the named tables. Other tables are added by
     /// [`review`](Self::review), where a failure leaves only that table out. Changes nothing if a table is refused, or if
     /// that could hide changes which the slot has missed.
-    async fn auto_init(&mut self, control: &Control, config: &Connector) -> Result<(), ReplicationError> {
+    async fn auto_init(&mut self, control: &Control, connector: &Connector) -> Result<(), ReplicationError> {
         let tables = self.tracker.reload(control.client()).await.map_err(of_control)?;
-        let slot = captured::slot(control.client(), &config.slot).await.map_err(of_control)?;
+        let slot = captured::slot(control.client(), &connector.slot).await.map_err(of_control)?;
         let mut chosen = Vec::new();
         match slot.map(|(_, problem)| problem.scope) {
             None if tables.catalog.publication.is_some() => {}
             Some(Scope::Missing) => {
-                let mut plan = Plan::new(control, config, tables).await.map_err(of_control)?;
-                plan.tables.retain(|table| !table.is_published() && is_named(&config.tables, table.name()));
+                let mut plan = Plan::new(control, connector, tables).await.map_err(of_control)?;
+                plan.tables.retain(|table| !table.is_published() && is_named(&connector.tables, table.name()));
                 let needs_publishing = !plan.tables.is_empty() || tables.catalog.publication.is_none();
-                if needs_publishing && !may_add_tables(config, tables) {
+                if needs_publishing && !may_add_tables(connector, tables) {
                     return Ok(());
                 }
-                let found = setup::inspect_capture(control, config, tables, &plan, None).await.map_err(of_control)?;
+                let found =
+                    setup::inspect_capture(control, connector, tables, &plan, None).await.map_err(of_control)?;
                 let problems = [found.refusals, found.problems].concat();
                 if !problems.is_empty() {
                     return Err(not_ready(&problems));
@@ -132,7 +133,7 @@ impl TableWatch {
             }
             _ => return Ok(()),
         }
-        setup::create_capture(control, config, tables, &chosen, None).await.map_err(of_control)
+        setup::create_capture(control, connector, tables, &chosen, None).await.map_err(of_control)
     }
 
     /// A transaction id such that the list that was sent last reflects every earlier transaction.
@@ -144,23 +145,23 @@ impl TableWatch {
     pub(super) async fn check(
         &mut self,
         control: &Control,
-        config: &Connector,
+        connector: &Connector,
     ) -> Result<Option<String>, ControlError> {
         if !self.is_unchecked && !self.has_pending && !self.tracker.is_stale(control.client()).await? {
             return Ok(None);
         }
-        Ok(self.review(control, config, PUBLISH_TIME_MAX).await?.into_iter().next())
+        Ok(self.review(control, connector, PUBLISH_TIME_MAX).await?.into_iter().next())
     }
 
     /// Looks a relation up, after checking any change of the tables that preceded it. The inner error ends the session.
     pub(super) async fn look_up(
         &mut self,
         control: &Control,
-        config: &Connector,
+        connector: &Connector,
         relation: &RelationQuery,
     ) -> Result<Result<Lookup, String>, ControlError> {
         if (self.tracker.is_stale_for(control.client(), relation).await? || self.is_unchecked)
-            && let Some(problem) = self.review(control, config, PUBLISH_TIME_MAX).await?.into_iter().next()
+            && let Some(problem) = self.review(control, connector, PUBLISH_TIME_MAX).await?.into_iter().next()
         {
             return Ok(Err(problem));
         }
@@ -182,20 +183,20 @@ impl TableWatch {
     async fn review(
         &mut self,
         control: &Control,
-        config: &Connector,
+        connector: &Connector,
         time_max: Duration,
     ) -> Result<Vec<String>, ControlError> {
-        let mut problems = self.reload(control, config).await?;
-        let is_adding = may_add_tables(config, self.tracker.tables()) && fatal(&problems, false).is_empty();
+        let mut problems = self.reload(control, connector).await?;
+        let is_adding = may_add_tables(connector, self.tracker.tables()) && fatal(&problems, false).is_empty();
         let (mut failures, deadline) = (BTreeMap::new(), Instant::now() + time_max);
         self.has_pending = false;
-        let has_added = is_adding && self.add_tables(control, config, &problems, deadline, &mut failures).await?;
+        let has_added = is_adding && self.add_tables(control, connector, &problems, deadline, &mut failures).await?;
         // The catalogs are read in several statements, so a problem of a captured table counts only if it is seen twice.
         let listed: BTreeSet<u32> = self.selection.borrow().captured.iter().map(|table| table.details.oid).collect();
         let is_new =
             |problem: &Problem| problem.is_fatal(false) || problem.left_out().is_some_and(|oid| listed.contains(&oid));
         if has_added || problems.iter().any(is_new) {
-            problems = self.reload(control, config).await?;
+            problems = self.reload(control, connector).await?;
         }
         for problem in &mut problems {
             if let Scope::Unpublished(oid) = problem.scope
@@ -206,7 +207,7 @@ impl TableWatch {
         }
         let fatal = fatal(&problems, false);
         if fatal.is_empty() {
-            self.select(config, problems);
+            self.select(connector, problems);
             self.is_unchecked = false;
         }
         Ok(fatal)
@@ -309,14 +310,14 @@ async fn may_create(control: &Control, config: &ConnectorConfig) -> Result<bool,
         && !has_published(config).await)
 }
 
-fn may_add_tables(config: &Connector, tables: &TableSet) -> bool {
+fn may_add_tables(connector: &Connector, tables: &TableSet) -> bool {
     // Adding a table at a takeover would hide that the publication lacks its waiting changes.
-    let is_taking_over = config.takes_slot_over() && config.status.snapshot().sessions == 0;
-    match config.table_autocreate {
+    let is_taking_over = connector.takes_slot_over() && connector.status.snapshot().sessions == 0;
+    match connector.table_autocreate {
         // In this mode, Debezium also extends a publication that it has not created.
         Some(Autocreate::Filtered) if !is_taking_over => true,
         Some(Autocreate::AllTables) if !is_taking_over => setup::may_extend(tables),
-        _ => config.auto_init && setup::may_extend(tables),
+        _ => connector.auto_init && setup::may_extend(tables),
     }
 }
 

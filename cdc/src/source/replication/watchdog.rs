@@ -143,7 +143,7 @@ impl Watchdog {
 /// The checks of one session.
 pub(super) struct Monitor {
     control: Control,
-    config: Arc<Connector>,
+    connector: Arc<Connector>,
     shared: Arc<SourceState>,
     stream: StreamControl,
     walsender_pid: i32,
@@ -158,19 +158,19 @@ pub(super) struct Monitor {
 impl Monitor {
     pub(super) fn new(
         control: Control,
-        config: &Arc<Connector>,
+        connector: &Arc<Connector>,
         shared: Arc<SourceState>,
         stream: StreamControl,
         walsender_pid: i32,
     ) -> Monitor {
-        let (config, server_lsn, warning) = (Arc::clone(config), Arc::default(), RetentionWarning::default());
+        let (connector, server_lsn, warning) = (Arc::clone(connector), Arc::default(), RetentionWarning::default());
         // The rows of an earlier session may be missing because a failover has lost them.
-        config.status.table_restore().take_rows();
+        connector.status.table_restore().take_rows();
         Monitor {
-            rows: RowWatch::new(&config),
+            rows: RowWatch::new(&connector),
             switch: SwitchWatch::default(),
             control,
-            config,
+            connector,
             shared,
             stream,
             walsender_pid,
@@ -214,14 +214,14 @@ impl Monitor {
         match request {
             Request::Check(respond) => self.check().await.map(|()| respond.send(()).unwrap_or(())),
             Request::Classify(candidate, respond) => {
-                let (mut tracker, source) = (self.shared.tracker.lock().await, self.config.source());
+                let (mut tracker, source) = (self.shared.tracker.lock().await, self.connector.source());
                 let membership = in_time(tracker.classify(client, &source, &candidate)).await?;
                 respond.send(membership).or(Ok(()))
             }
             Request::LookUp(relation, respond) => {
                 let lookup = match &self.shared.tables {
                     Some(tables) => {
-                        in_time(tables.lock().await.look_up(&self.control, &self.config, &relation)).await??
+                        in_time(tables.lock().await.look_up(&self.control, &self.connector, &relation)).await??
                     }
                     None => Lookup::NotCaptured,
                 };
@@ -232,7 +232,7 @@ impl Monitor {
                     "select s.slot_name::text from pg_locks l join pg_replication_slots s on s.active_pid = l.pid
                     where l.locktype = 'advisory' and l.objsubid = 1 and s.database = current_database()
                       and (l.classid::int8 << 32) | l.objid::int8 = {}",
-                    message_lock(&self.config.message_prefix)
+                    message_lock(&self.connector.message_prefix)
                 );
                 let read = async { Ok(client.query_opt(&query, &[]).await?.map(|row| row.try_get(0)).transpose()?) };
                 respond.send(in_time(read).await?).or(Ok(()))
@@ -254,7 +254,7 @@ impl Monitor {
     }
 
     async fn find_problem(&mut self) -> Result<Option<String>, ControlError> {
-        let (client, slot, status) = (self.control.client(), &self.config.slot, &self.config.status);
+        let (client, slot, status) = (self.control.client(), &self.connector.slot, &self.connector.status);
         let server_lsn = self.control.server_lsn().await?;
         let state = preflight::slot_state(&self.control, slot).await?;
         let Some(state) = state.filter(|state| state.active_pid == Some(self.walsender_pid)) else {
@@ -265,7 +265,7 @@ impl Monitor {
         // This precedes the new sample, so it concerns the WAL up to the previous check.
         let Flow { has_unreceived, has_unpublished, .. } = status.flow();
         let is_drained = !has_unreceived && !has_unpublished;
-        if self.switch.check(&self.control, &self.config.postgres, status, is_drained).await? {
+        if self.switch.check(&self.control, &self.connector.postgres, status, is_drained).await? {
             return Ok(Some(SWITCHED.to_owned()));
         }
         status.lineage().renew();
@@ -286,14 +286,14 @@ impl Monitor {
             tracing::warn!(target: LOG_TARGET, "{}", synchronous.warning());
         }
         if let Some(tables) = &self.shared.tables {
-            return tables.lock().await.check(&self.control, &self.config).await;
+            return tables.lock().await.check(&self.control, &self.connector).await;
         }
         // A server that refuses this query still streams.
         let sample = super::recovery::sample(&self.control).await;
         let mut tracker = self.shared.tracker.lock().await;
         // Rows that the publication does not cover are missing from the stream without an error. The catalogs are read
         // in several statements, so a failure counts only if it is seen twice.
-        let source = self.config.source();
+        let source = self.connector.source();
         let mut failure = None;
         for _ in 0..2 {
             let catalog = match (self.catalog.take(), &sample) {
@@ -304,7 +304,7 @@ impl Monitor {
             if failure.is_none() {
                 self.rows.update_tables(&self.control, &catalog).await?;
                 if let Ok(sample) = sample {
-                    super::recovery::check_joined_tables(&self.control, &self.config, &catalog, sample).await;
+                    super::recovery::check_joined_tables(&self.control, &self.connector, &catalog, sample).await;
                     status.progress().sampled(sample);
                     self.catalog = (sample.oldest_xid == sample.next_xid).then_some((sample.next_xid, catalog));
                 }
@@ -326,7 +326,8 @@ impl Monitor {
         let advance = "select pg_replication_slot_advance(slot_name, $2::pg_lsn) is null from pg_replication_slots
             where slot_name = $1 and not active and confirmed_flush_lsn < $2::pg_lsn";
         let lsn = lsn.to_string();
-        let advanced = timeout(ADVANCE_TIMEOUT, self.control.client().query(advance, &[&self.config.slot, &lsn])).await;
+        let advanced =
+            timeout(ADVANCE_TIMEOUT, self.control.client().query(advance, &[&self.connector.slot, &lsn])).await;
         if let Ok(Err(error)) = advanced {
             tracing::warn!(target: LOG_TARGET, reason = causes::text(&error), "the replication slot could not be advanced");
         }

@@ -89,21 +89,21 @@ impl ReplicationSource for SnapshotSource {
     type Session = SnapshotSession;
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, SnapshotSession), ReplicationError> {
-        if self.slot.config.autocreate().is_some() && Box::pin(self.service.prepare(&self.slot)).await? {
+        if self.slot.connector.autocreate().is_some() && Box::pin(self.service.prepare(&self.slot)).await? {
             return self.begin().await;
         }
         if self.options.publish_existing {
-            let control = Control::connect(&self.slot.config.postgres).await.map_err(of_control)?;
+            let control = Control::connect(&self.slot.connector.postgres).await.map_err(of_control)?;
             // Finishes an interrupted conversion, during which the slot does not exist.
-            crate::setup::disable_two_phase(&control, &self.slot.config.slot).await.map_err(of_control)?;
-            if preflight::slot_state(&control, &self.slot.config.slot).await.map_err(of_control)?.is_none() {
+            crate::setup::disable_two_phase(&control, &self.slot.connector.slot).await.map_err(of_control)?;
+            if preflight::slot_state(&control, &self.slot.connector.slot).await.map_err(of_control)?.is_none() {
                 return self.begin().await;
             }
         }
         let is_retry = std::mem::take(&mut self.service.is_retry);
         let (mut server, stream) = match self.slot.open(resume).await {
             // The service may have created the table since the session was prepared.
-            Err(ReplicationError::NotReady(_)) if self.slot.config.autocreate().is_some() && !is_retry => {
+            Err(ReplicationError::NotReady(_)) if self.slot.connector.autocreate().is_some() && !is_retry => {
                 self.service.is_retry = true;
                 return Err(ReplicationError::Restart);
             }
@@ -121,8 +121,12 @@ impl ReplicationSource for SnapshotSource {
 }
 
 impl SnapshotSource {
-    pub(crate) fn new(config: &Connector) -> SnapshotSource {
-        SnapshotSource { slot: PostgresSource::new(config), service: Default::default(), options: Options::new(config) }
+    pub(crate) fn new(connector: &Connector) -> SnapshotSource {
+        SnapshotSource {
+            slot: PostgresSource::new(connector),
+            service: Default::default(),
+            options: Options::new(connector),
+        }
     }
 
     fn session(&self, pending: Option<Pending>, stream: Option<PostgresSession>, slot_begins: Lsn) -> SnapshotSession {
@@ -141,7 +145,7 @@ impl SnapshotSource {
     /// Step 1.
     async fn begin(&self) -> Result<(ServerIdentity, SnapshotSession), ReplicationError> {
         let control = self.slot.prepare(false).await?;
-        let (mut server, mut temporary) = connect(control.url(), &self.slot.config.slot).await?;
+        let (mut server, mut temporary) = connect(control.url(), &self.slot.connector.slot).await?;
         let temporary_name = format!("pillion_snapshot_{:016x}", rand::rng().random::<u64>());
         tracing::info!(target: LOG_TARGET, "taking a snapshot; this waits for open transactions to finish");
         // As servers before 15 take it too.
@@ -156,7 +160,7 @@ impl SnapshotSource {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         // The snapshot is one of the log on disk: nothing it sees can be taken back.
         let poller = Poller::new(control, self.options.clone(), sender, false);
-        poller.reader.lock().await.allows_missing = self.slot.config.autocreate().is_some();
+        poller.reader.lock().await.allows_missing = self.slot.connector.autocreate().is_some();
         let look = poller.look_with(Some(exported)).await.map_err(of_stopped)?;
         let seen = match poller.find(&Seen::default(), &look).await.map_err(of_stopped)? {
             Found::Rows(_, seen) => seen,
@@ -171,7 +175,7 @@ impl SnapshotSource {
         let pending = Pending { temporary, temporary_name, poller, look, window, events };
         let mut session = self.session(Some(pending), None, position);
         session.has_missed_rows =
-            Box::pin(self.service.has_deleted_rows(&self.slot.config)).await.map_err(of_control)?;
+            Box::pin(self.service.has_deleted_rows(&self.slot.connector)).await.map_err(of_control)?;
         Ok((server, session))
     }
 }
@@ -203,8 +207,8 @@ impl ReplicationSession for SnapshotSession {
             return stream.check_held().await;
         }
         // No slot existed when this session began. Another connector may have created it since.
-        let control = Control::connect(&self.source.config.postgres).await.map_err(of_control)?;
-        let slot = preflight::slot_state(&control, &self.source.config.slot).await.map_err(of_control)?;
+        let control = Control::connect(&self.source.connector.postgres).await.map_err(of_control)?;
+        let slot = preflight::slot_state(&control, &self.source.connector.slot).await.map_err(of_control)?;
         slot.map_or(Ok(()), |_| Err(ReplicationError::Restart))
     }
 
@@ -228,7 +232,7 @@ impl ReplicationSession for SnapshotSession {
             if let Ok(window) = Window::parse(text) {
                 self.slot_begins = window.end();
             }
-            let url = self.source.config.postgres.clone();
+            let url = self.source.connector.postgres.clone();
             let handle = tokio::spawn(rows::resume(url, self.options.clone(), progress.clone(), sender));
             self.rows = Some(Task { events, handle });
         }

@@ -28,7 +28,7 @@ pub(super) async fn begin(
     poller.say(written_down, 0).await.map_err(of_stopped)?;
     committed.wait_for(|committed| *committed >= position).await.map_err(|_| of_stopped(Stopped::Unheard))?;
 
-    let (from, to) = (literal(&temporary_name), literal(&source.config.slot));
+    let (from, to) = (literal(&temporary_name), literal(&source.connector.slot));
     let copy = format!("SELECT pg_copy_logical_replication_slot({from}, {to}, false)");
     match temporary.command(&copy).await {
         // Another connector created it in the meantime.
@@ -37,8 +37,8 @@ pub(super) async fn begin(
         }
         copied => copied?,
     };
-    crate::setup::enable_failover(&source.config.postgres, &source.config.slot).await.map_err(of_control)?;
-    tracing::info!(target: LOG_TARGET, slot = source.config.slot, position = %window.end(), "replication slot created; existing rows are published first");
+    crate::setup::enable_failover(&source.connector.postgres, &source.connector.slot).await.map_err(of_control)?;
+    tracing::info!(target: LOG_TARGET, slot = source.connector.slot, position = %window.end(), "replication slot created; existing rows are published first");
     let (_, stream) = source.open(None).await?;
     drop(temporary);
     say(&mut poller, &look, Some((&window, None))).await.map_err(of_stopped)?;

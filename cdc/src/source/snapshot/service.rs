@@ -39,9 +39,9 @@ impl ServiceOutbox {
 
     /// Creates what Debezium would create. Returns whether the slot has to be created with a snapshot.
     pub(super) async fn prepare(&mut self, source: &PostgresSource) -> Result<bool, ReplicationError> {
-        let config = &*source.config;
-        let control = match Control::connect(&config.postgres).await {
-            Err(error) if error.is_missing_database() && !config.takes_slot_over() => {
+        let connector = &*source.connector;
+        let control = match Control::connect(&connector.postgres).await {
+            Err(error) if error.is_missing_database() && !connector.takes_slot_over() => {
                 self.was_absent = true;
                 return Err(ReplicationError::Lost(error.into()));
             }
@@ -52,24 +52,26 @@ impl ServiceOutbox {
         {
             return Ok(false);
         }
-        setup::disable_two_phase(&control, &config.slot).await.map_err(of_control)?;
-        let has_slot = preflight::slot_state(&control, &config.slot).await.map_err(of_control)?.is_some();
+        setup::disable_two_phase(&control, &connector.slot).await.map_err(of_control)?;
+        let has_slot = preflight::slot_state(&control, &connector.slot).await.map_err(of_control)?.is_some();
         // Without stored progress, a lost slot cannot be told from a first start.
-        if !has_slot && (config.auto_init || config.delivery == Delivery::AtLeastOnce) {
+        if !has_slot && (connector.auto_init || connector.delivery == Delivery::AtLeastOnce) {
             return Ok(false);
         }
-        if !has_slot && config.takes_slot_over() {
+        if !has_slot && connector.takes_slot_over() {
             return Err(ReplicationError::Halted(format!(
                 "replication slot {} does not exist, so it cannot be taken over. Correct slot.name. For a new slot, start without adopt.slot and slot.start.lsn, or add --auto-init",
-                config.slot
+                connector.slot
             )));
         }
-        let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await.map_err(of_control)?;
+        let catalog =
+            Catalog::of(control.client(), &connector.tables, &connector.publication).await.map_err(of_control)?;
         self.was_absent =
-            !has_slot && (self.was_absent || is_awaited(&control, config, &catalog).await.map_err(of_control)?);
-        if config.takes_slot_over()
-            && config.status.snapshot().sessions == 0
-            && let Some(refusal) = publication::refusal(control.client(), config, &catalog).await.map_err(of_control)?
+            !has_slot && (self.was_absent || is_awaited(&control, connector, &catalog).await.map_err(of_control)?);
+        if connector.takes_slot_over()
+            && connector.status.snapshot().sessions == 0
+            && let Some(refusal) =
+                publication::refusal(control.client(), connector, &catalog).await.map_err(of_control)?
         {
             return Err(ReplicationError::Halted(refusal));
         }
@@ -77,26 +79,26 @@ impl ServiceOutbox {
             return Ok(false);
         }
         // A migration may still grant the privilege, or create the publication itself.
-        let was_written = service::publish(&control, config, &catalog, has_slot).await.map_err(|error| {
-            let (name, reason) = (&config.publication, error.safe_message());
-            let fix = "Have an administrator run the SQL that `pillion outbox init` prints with the same --config";
+        let was_written = service::publish(&control, connector, &catalog, has_slot).await.map_err(|error| {
+            let (name, reason) = (&connector.publication, error.safe_message());
+            let fix = "Have an administrator run the SQL that `pillion outbox init` prints with the same --connector";
             ReplicationError::Lost(format!("publication {name} cannot be set up: {reason}. {fix}").into())
         })?;
         if has_slot && was_written {
             source.note_gap("a new outbox table was written to before it could be added to the publication");
         }
-        if has_slot || self.was_absent || config.source_options.snapshot == SnapshotMode::Initial {
+        if has_slot || self.was_absent || connector.source_options.snapshot == SnapshotMode::Initial {
             return Ok(!has_slot);
         }
         source.prepare(false).await?;
         let unreadable =
             |reason| ReplicationError::Lost(format!("the stored progress cannot be read: {reason}").into());
-        let name = identity::source_name(&control, config).await.map_err(of_control)?.map_err(unreadable)?;
+        let name = identity::source_name(&control, connector).await.map_err(of_control)?.map_err(unreadable)?;
         // A new slot would hide the loss of an earlier one.
-        match inspection::progress_or_other_system(config, &name).await.map_err(unreadable)? {
+        match inspection::progress_or_other_system(connector, &name).await.map_err(unreadable)? {
             (Some(progress), _) => Ok(progress.is_read_from_table() && progress.ordinal == 0),
-            (None, Some(_)) if !config.accept_timeline => Ok(false),
-            (None, _) => service::create_slot(&control, config).await.map(|()| false).map_err(of_control),
+            (None, Some(_)) if !connector.accept_timeline => Ok(false),
+            (None, _) => service::create_slot(&control, connector).await.map(|()| false).map_err(of_control),
         }
     }
 }

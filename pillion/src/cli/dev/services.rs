@@ -103,7 +103,7 @@ impl Services {
             ensure!(start.elapsed() < time, "not every event was handled within {time:?}: {unfinished:#}");
             sleep(POLL_INTERVAL).await;
         }
-        let dead_letters = self.connectors.iter().map(|(_, config)| config.status.snapshot().dead_letters).sum();
+        let dead_letters = self.connectors.iter().map(|(_, it)| it.status.snapshot().dead_letters).sum();
         let new =
             dead_letters - self.reported_dead_letters.fetch_max(dead_letters, Ordering::Relaxed).min(dead_letters);
         ensure!(new == 0, "events that could not be published became dead letters: {new}. Pillion's log has the cause");
@@ -127,9 +127,9 @@ impl Services {
     }
 }
 
-fn timer_tables(config: &Connector) -> Vec<String> {
-    let tables = config.status.schedule_tables().into_iter().map(|status| status.table);
-    let mut tables = Vec::from_iter(tables.chain(config.schedule.table.as_ref().cloned()));
+fn timer_tables(connector: &Connector) -> Vec<String> {
+    let tables = connector.status.schedule_tables().into_iter().map(|status| status.table);
+    let mut tables = Vec::from_iter(tables.chain(connector.schedule.table.as_ref().cloned()));
     tables.sort();
     tables.dedup();
     tables.iter().map(|table| format!("{}.{}", quoted(&table.schema), quoted(&table.name))).collect()
@@ -168,21 +168,21 @@ async fn check_table(config: &SubscriptionConfig) -> Check {
     }
 }
 
-async fn check_connector(name: &str, config: &Connector, client: &Client) -> Check {
-    for table in timer_tables(config) {
+async fn check_connector(name: &str, connector: &Connector, client: &Client) -> Check {
+    for table in timer_tables(connector) {
         let due = format!("SELECT coalesce(error, '') FROM {table} WHERE deliver_at <= now() LIMIT 1");
         if let Some(row) = client.query_opt(&due, &[]).await? {
             bail!("a scheduled event of {name} is due, but has not been sent. {}", row.try_get::<_, &str>(0)?);
         }
     }
-    ensure!(config.source_options.mode != SourceMode::Polling, "{name} polls, so its progress is unknown");
+    ensure!(connector.source_options.mode != SourceMode::Polling, "{name} polls, so its progress is unknown");
 
     // The commit of this message flushes the WAL, and makes the server report its position to the connector.
     let barrier = "SELECT pg_logical_emit_message(true, 'pillion.barrier', '')::text";
     let barrier: Lsn = client.query_one(barrier, &[]).await?.try_get::<_, &str>(0)?.parse()?;
     let start = Instant::now();
-    while config.status.published_lsn() < barrier {
-        let cause = config.status.snapshot().last_error.unwrap_or_default();
+    while connector.status.published_lsn() < barrier {
+        let cause = connector.status.snapshot().last_error.unwrap_or_default();
         ensure!(start.elapsed() < BARRIER_TIMEOUT, "{name} has not published all events yet. {cause}");
         sleep(POLL_INTERVAL / 4).await;
     }

@@ -26,7 +26,7 @@ use crate::status::StaleState;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) struct Admission<'a> {
-    config: &'a Connector,
+    connector: &'a Connector,
     selection: watch::Receiver<Selection>,
     admitted: watch::Sender<CapturedTables>,
     /// The tables that the source captures and the session leaves out, by OID.
@@ -37,27 +37,27 @@ pub(super) struct Admission<'a> {
 impl<'a> Admission<'a> {
     /// Checks the tables. At the first start, a problem of a table that the user has named is an error.
     pub(super) async fn start<P: Publisher>(
-        config: &'a Connector,
+        connector: &'a Connector,
         selection: watch::Receiver<Selection>,
         is_first_start: bool,
         emitter: &mut Emitter<'_>,
         writer: &mut Writer<'_, P>,
     ) -> Result<Admission<'a>, Ended> {
         // Only the progress tells a dropped column from one that the options never matched.
-        if let Some(error) = config.capture.unused_entries().into_iter().next() {
+        if let Some(error) = connector.capture.unused_entries().into_iter().next() {
             return Err(Ended::Fatal(ConnectorError::other(error)));
         }
         let (admitted, refused) = Default::default();
-        let mut admission = Admission { config, selection, admitted, refused, retry_at: Instant::now() };
+        let mut admission = Admission { connector, selection, admitted, refused, retry_at: Instant::now() };
         admission.review(None, emitter, writer).await?;
         if is_first_start {
             let mut refusals = admission.selection.borrow().first_start_refusals.clone();
             let mut reasons = admission.reported();
-            let named = admission.refused.values().filter(|name| is_named(&config.tables, name));
+            let named = admission.refused.values().filter(|name| is_named(&connector.tables, name));
             refusals.extend(named.filter_map(|name| reasons.remove(name)));
             // Without registration, asking for the schemas changes nothing in the registry.
             let tables = admission.admitted.borrow().clone();
-            let is_asked = |name| !config.capture.registry.auto_register && is_named(&config.tables, name);
+            let is_asked = |name| !connector.capture.registry.auto_register && is_named(&connector.tables, name);
             for table in tables.iter().filter(|table| is_asked(&table.name)) {
                 refusals.extend(admission.problem(table, true, emitter, writer).await?);
             }
@@ -133,11 +133,11 @@ impl<'a> Admission<'a> {
         emitter: &mut Emitter<'_>,
         writer: &mut Writer<'_, P>,
     ) -> Result<Option<String>, Ended> {
-        if let Some((_, error)) = self.config.capture.table_errors(std::slice::from_ref(table)).first() {
+        if let Some((_, error)) = self.connector.capture.table_errors(std::slice::from_ref(table)).first() {
             return Ok(Some(error.to_string()));
         }
-        let topic = self.config.capture.topic(&table.name);
-        if let Some(reason) = keyless_records(self.config, table)
+        let topic = self.connector.capture.topic(&table.name);
+        if let Some(reason) = keyless_records(self.connector, table)
             && writer.requires_keys(&topic.as_str().into()).await?
         {
             return Ok(Some(format!(
@@ -152,7 +152,7 @@ impl<'a> Admission<'a> {
 
     /// The tables that the status shows as left out, with the reasons. It outlives sessions, so each is logged once.
     fn reported(&self) -> BTreeMap<TableName, String> {
-        let stale = self.config.status.tables().filter_map(|table| Some((table.table, table.stale?)));
+        let stale = self.connector.status.tables().filter_map(|table| Some((table.table, table.stale?)));
         stale
             .filter(|(_, stale)| stale.state == StaleState::LeftOut)
             .map(|(name, stale)| (name, stale.reason))
@@ -160,7 +160,7 @@ impl<'a> Admission<'a> {
     }
 
     fn report(&self, reported: &BTreeMap<TableName, String>, left_out: BTreeMap<TableName, String>) {
-        let status = |table| self.config.status.table(table, &self.config.capture.topic(table));
+        let status = |table| self.connector.status.table(table, &self.connector.capture.topic(table));
         for table in reported.keys().filter(|table| !left_out.contains_key(table)) {
             status(table).set_left_out(None);
         }

@@ -26,7 +26,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const FILTER_WORDS: usize = 1 << 17;
 
 pub(super) struct Deletes<'a> {
-    config: &'a Connector,
+    connector: &'a Connector,
     url: PostgresUrl,
     /// Whether the publisher is a Kafka cluster.
     can_read: bool,
@@ -71,8 +71,8 @@ impl Created {
 }
 
 impl<'a> Deletes<'a> {
-    pub(super) fn new(config: &'a Connector, url: &PostgresUrl, can_read: bool) -> Deletes<'a> {
-        Deletes { config, url: url.clone(), can_read, current: None, last: 0, failures: 0, retry_at: Instant::now() }
+    pub(super) fn new(connector: &'a Connector, url: &PostgresUrl, can_read: bool) -> Deletes<'a> {
+        Deletes { connector, url: url.clone(), can_read, current: None, last: 0, failures: 0, retry_at: Instant::now() }
     }
 
     /// The table that [`advance`](Self::advance) has chosen last.
@@ -116,7 +116,7 @@ impl<'a> Deletes<'a> {
             let layout = emitter.current_layout(&snapshotter.tables()[&oid], writer).await?;
             let holds = [
                 (!layout.has_unique_key(), Hold::NotUnique),
-                (self.config.capture.skips("c"), Hold::Skipped),
+                (self.connector.capture.skips("c"), Hold::Skipped),
                 (!self.can_read, Hold::Unreadable),
             ];
             let hold = holds.into_iter().find(|(applies, _)| *applies).map(|(_, hold)| hold);
@@ -143,11 +143,11 @@ impl<'a> Deletes<'a> {
         }
         // The status also lists the tables that are left out.
         let layout = Arc::clone(&current.layout);
-        let is_shared = self.config.status.tables().filter(|table| table.topic == **layout.topic()).count() > 1;
+        let is_shared = self.connector.status.tables().filter(|table| table.topic == **layout.topic()).count() > 1;
         let (state, oid) = (snapshotter.state(), current.oid);
         let is_requested = state.stale().get(&oid).is_some_and(|stale| stale.0 == Cause::Request);
         current.sweep = Some(Sweep::start(Order {
-            config: ConnectorConfig::clone(&self.config),
+            config: ConnectorConfig::clone(&self.connector),
             url: self.url.clone(),
             layout,
             since: current.since,
@@ -179,7 +179,7 @@ impl<'a> Deletes<'a> {
             Swept::Refilled => snapshots.update(|snapshotter| snapshotter.mark_refilled(oid)),
             Swept::Keys(keys) => {
                 let name = snapshots.snapshotter().tables()[&oid].name.clone();
-                let counters = self.config.status.table(&name, current.layout.topic());
+                let counters = self.connector.status.table(&name, current.layout.topic());
                 (output.position.table, output.lsn) = (name.to_string().into(), current.since);
                 for (index, key) in keys.iter().enumerate() {
                     if emitter.created.as_ref().is_none_or(|created| created.may_contain(&key.bytes)) {

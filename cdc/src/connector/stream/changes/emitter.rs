@@ -67,19 +67,19 @@ pub(super) struct Emitter<'a> {
 impl<'a> Emitter<'a> {
     /// Registers the schemas of heartbeats and transaction metadata.
     pub(super) async fn start<P: Publisher>(
-        config: &'a Connector,
+        connector: &'a Connector,
         url: &PostgresUrl,
         writer: &mut Writer<'_, P>,
     ) -> Result<Emitter<'a>, Ended> {
-        let capture = Capture::new(&config.capture, url.database(), rand::random())
-            .of_source(&writer.committed().system_id, &config.slot);
-        let mut schemas = Schemas::new(config)?;
+        let capture = Capture::new(&connector.capture, url.database(), rand::random())
+            .of_source(&writer.committed().system_id, &connector.slot);
+        let mut schemas = Schemas::new(connector)?;
         schemas.register(capture.subjects().collect(), writer).await?;
         Ok(Emitter {
-            config,
+            config: connector,
             capture,
             schemas,
-            reselector: Reselector::new(config, url),
+            reselector: Reselector::new(connector, url),
             records: Vec::new(),
             created: None,
             has_skipped: false,

@@ -49,7 +49,7 @@ const COLUMNS_MAX: usize = 1600;
 /// Invariant: a captured change that is not published yet is sent whole, is handled as `on.error` says, makes its table
 /// stale, or ends the stream.
 pub(super) struct ChangeHandler<'a> {
-    config: &'a Connector,
+    connector: &'a Connector,
     relations: Relations<'a>,
     emitter: Emitter<'a>,
     snapshots: Snapshots,
@@ -81,35 +81,37 @@ pub(super) enum Wakeup {
 impl<'a> ChangeHandler<'a> {
     /// `slot` is the position at which the stream begins.
     pub(super) async fn start<P: Publisher>(
-        config: &'a Connector,
+        connector: &'a Connector,
         slot: Lsn,
         reader: &mut Reader<impl ReplicationSession>,
         writer: &mut Writer<'_, P>,
     ) -> Result<ChangeHandler<'a>, Ended> {
         let (url, selection) =
-            (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
+            (reader.session().url().unwrap_or(&connector.postgres).clone(), reader.session().captured_tables());
         let is_first_start =
-            config.delivery == Delivery::ExactlyOnce && writer.sent().table_state().is_none_or(str::is_empty);
+            connector.delivery == Delivery::ExactlyOnce && writer.sent().table_state().is_none_or(str::is_empty);
         let horizon = reader.session().catalog_horizon();
-        let mut emitter = Emitter::start(config, &url, writer).await?;
-        let admission = Admission::start(config, selection, is_first_start, &mut emitter, writer).await?;
+        let mut emitter = Emitter::start(connector, &url, writer).await?;
+        let admission = Admission::start(connector, selection, is_first_start, &mut emitter, writer).await?;
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
-        let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
-        let snapshots = Snapshots::start(config, &url, writer.client(), state, is_taken_over && state.is_none());
-        let may_have_gaps =
-            state.is_some() || config.capture.snapshot.reads_tables() || config.adopt_slot || config.accept_timeline;
+        let is_taken_over = connector.slot_start_lsn.is_some() && !connector.adopt_slot && !connector.accept_timeline;
+        let snapshots = Snapshots::start(connector, &url, writer.client(), state, is_taken_over && state.is_none());
+        let may_have_gaps = state.is_some()
+            || connector.capture.snapshot.reads_tables()
+            || connector.adopt_slot
+            || connector.accept_timeline;
         let mut tick = tokio::time::interval(Duration::from_secs(1));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut handler = ChangeHandler {
-            config,
+            connector,
             snapshots: snapshots.map_err(Ended::Session)?,
-            relations: Relations::new(config),
+            relations: Relations::new(connector),
             emitter,
-            heartbeat: Heartbeat::start(config),
+            heartbeat: Heartbeat::start(connector),
             admission,
-            topics: Topics::new(config, writer.client(), may_have_gaps),
-            deletes: Deletes::new(config, &url, writer.client().is_some()),
+            topics: Topics::new(connector, writer.client(), may_have_gaps),
+            deletes: Deletes::new(connector, &url, writer.client().is_some()),
             tick,
             horizon,
             described: None,
@@ -189,7 +191,7 @@ impl<'a> ChangeHandler<'a> {
                 }
                 writer.end_transaction(end_lsn, commit_time_micros).await?;
             }
-            Message::Type { id, name, .. } => self.config.capture.name_type(id, name),
+            Message::Type { id, name, .. } => self.connector.capture.name_type(id, name),
             Message::Origin { commit_lsn, name } => {
                 if let Some(transaction) = &mut self.transaction {
                     transaction.set_origin(name, commit_lsn);
@@ -248,7 +250,7 @@ impl<'a> ChangeHandler<'a> {
         self.is_next_unread = !matches!(resolved, Some(Resolved::Captured(_)));
         change.read(match resolved {
             Some(Resolved::Captured(target)) => {
-                self.config.capture.needed(&target.name, &target.details, &target.described.relation.columns)
+                self.connector.capture.needed(&target.name, &target.details, &target.described.relation.columns)
             }
             _ => vec![Needed::Nothing; COLUMNS_MAX],
         });
@@ -269,7 +271,7 @@ impl<'a> ChangeHandler<'a> {
         let id = name.clone().map(|table| ChangeId { command: change.command(), table, lsn });
         let (position, _) = reader.next_row(name.unwrap_or_default())?;
         let is_published = reader.is_published(&position, writer.sent(), || id.as_ref().map(ChangeId::to_bytes))?;
-        let is_needed = !is_published || self.config.capture.has_transaction_metadata();
+        let is_needed = !is_published || self.connector.capture.has_transaction_metadata();
         // A lookup may change the selection, and the tables have to be checked before their first record.
         while is_needed && self.transaction.is_some() {
             self.relations.resolve(relation_id, reader).await?;
@@ -293,7 +295,7 @@ impl<'a> ChangeHandler<'a> {
                 let is_reflected =
                     self.horizon.is_some_and(|horizon| transaction_id.wrapping_sub(horizon).cast_signed() < 0);
                 let is_sent = self.snapshots.update(|snapshotter| {
-                    let cause = vanished::find(self.config, snapshotter, target, described, (is_reflected, &change));
+                    let cause = vanished::find(self.connector, snapshotter, target, described, (is_reflected, &change));
                     cause.into_iter().for_each(|cause| snapshotter.mark_stale(oid, cause));
                     snapshotter.note_truncate(oid, partitions);
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
@@ -336,7 +338,7 @@ impl<'a> ChangeHandler<'a> {
         if prefix == CONTEXT_PREFIX {
             if let Err(error) = transaction.set_context(content) {
                 let place = format!("a {CONTEXT_PREFIX} message committed at {}", position.commit_lsn);
-                self.config.status.add_unreadable_context(place, error);
+                self.connector.status.add_unreadable_context(place, error);
             }
             return Ok(());
         }
@@ -350,8 +352,8 @@ impl<'a> ChangeHandler<'a> {
         if let Some(chunk) = self.snapshots.message(prefix, content, lsn) {
             let (target, oid) = (self.relations.snapshotted(&chunk.table), chunk.table.details.oid);
             (output.position.table, output.lsn, has_chunk) = (target.name.to_string().into(), chunk.lsn, true);
-            let is_skippable = chunk.is_unasked && self.config.on_error == OnError::Stop;
-            let on_error = if is_skippable { OnError::Skip } else { self.config.on_error };
+            let is_skippable = chunk.is_unasked && self.connector.on_error == OnError::Stop;
+            let on_error = if is_skippable { OnError::Skip } else { self.connector.on_error };
             for (index, row) in chunk.rows.into_iter().enumerate() {
                 if index == 0 {
                     self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
@@ -399,14 +401,14 @@ impl<'a> ChangeHandler<'a> {
         writer: &mut Writer<'_, P>,
     ) -> Result<(), Ended> {
         self.admission.review(suspect, &mut self.emitter, writer).await?;
-        let (tables, status) = (self.admission.tables().borrow().clone(), &self.config.status);
+        let (tables, status) = (self.admission.tables().borrow().clone(), &self.connector.status);
         self.relations.refresh(&tables, self.admission.refused());
         self.topics.set_tables(&tables, &mut self.snapshots).await?;
         self.snapshots
-            .update(|snapshotter| snapshotter.set_selected_columns(self.config.capture.selected_columns(&tables)));
+            .update(|snapshotter| snapshotter.set_selected_columns(self.connector.capture.selected_columns(&tables)));
         status.retain_tables(|name| tables.iter().any(|table| table.name == *name));
         for table in tables.iter() {
-            status.table(&table.name, &self.config.capture.topic(&table.name));
+            status.table(&table.name, &self.connector.capture.topic(&table.name));
         }
         self.store_state(writer);
         Ok(())

@@ -21,7 +21,7 @@ const LAYOUT_BYTES: usize = 8192;
 
 /// The relations of one session, by OID.
 pub(super) struct Relations<'a> {
-    config: &'a Connector,
+    connector: &'a Connector,
     by_id: BTreeMap<u32, Entry>,
     /// Whether a relation that is not in `by_id` may be one that was forgotten.
     has_forgotten: bool,
@@ -90,15 +90,15 @@ impl Target {
         LAYOUT_BYTES + LAYOUT_COLUMN_BYTES * self.described.key_flags.len()
     }
 
-    fn counted(self, config: &Connector) -> Target {
-        Target { counters: config.status.table(&self.name, &config.capture.topic(&self.name)), ..self }
+    fn counted(self, connector: &Connector) -> Target {
+        Target { counters: connector.status.table(&self.name, &connector.capture.topic(&self.name)), ..self }
     }
 }
 
 impl<'a> Relations<'a> {
-    pub(super) fn new(config: &'a Connector) -> Relations<'a> {
+    pub(super) fn new(connector: &'a Connector) -> Relations<'a> {
         let (by_id, tables, refused) = Default::default();
-        Relations { config, by_id, has_forgotten: false, layout_bytes: 0, tables, refused, snapshotted: None }
+        Relations { connector, by_id, has_forgotten: false, layout_bytes: 0, tables, refused, snapshotted: None }
     }
 
     /// Takes a description, in place of an earlier one of the same relation.
@@ -136,7 +136,7 @@ impl<'a> Relations<'a> {
         id: u32,
         reader: &mut Reader<impl ReplicationSession>,
     ) -> Result<Option<&mut Resolved>, Ended> {
-        let limit = self.config.layout_bytes_max();
+        let limit = self.connector.layout_bytes_max();
         if self.layout_bytes > limit {
             // The count may be too high, because a description replaces a layout, and a skipped change builds none.
             let built = self.targets().filter(|target| target.layout.is_some());
@@ -150,7 +150,7 @@ impl<'a> Relations<'a> {
         let transaction_id = reader.transaction_id();
         if entry.state.is_none() || (entry.transaction_id != transaction_id && entry.has_successor(&self.tables)) {
             entry.transaction_id = transaction_id;
-            entry.state = Some(Box::pin(look_up(self.config, &entry.described, &self.refused, reader)).await?);
+            entry.state = Some(Box::pin(look_up(self.connector, &entry.described, &self.refused, reader)).await?);
         }
         if let Some(Resolved::Captured(target)) = &entry.state
             && target.layout.is_none()
@@ -172,9 +172,9 @@ impl<'a> Relations<'a> {
     /// The target for the rows of a chunk. Its records have the same schemas as those of the stream.
     pub(super) fn snapshotted(&mut self, table: &Arc<CapturedTable>) -> &mut Target {
         self.snapshotted.take_if(|(known, _)| !Arc::ptr_eq(known, table));
-        let config = self.config;
+        let connector = self.connector;
         let (_, target) =
-            self.snapshotted.get_or_insert_with(|| (Arc::clone(table), Target::of(table).counted(config)));
+            self.snapshotted.get_or_insert_with(|| (Arc::clone(table), Target::of(table).counted(connector)));
         target
     }
 
@@ -215,7 +215,7 @@ impl<'a> Relations<'a> {
 }
 
 async fn look_up(
-    config: &Connector,
+    connector: &Connector,
     described: &Arc<DescribedRelation>,
     refused: &BTreeMap<u32, TableName>,
     reader: &mut Reader<impl ReplicationSession>,
@@ -227,7 +227,7 @@ async fn look_up(
     Ok(match reader.look_up(query).await? {
         Lookup::Captured { name, details, .. } if refused.get(&details.oid) == Some(&name) => Resolved::NotCaptured,
         Lookup::Captured { name, details, is_partition } => {
-            let target = Target::new(name, Arc::clone(described), details).counted(config);
+            let target = Target::new(name, Arc::clone(described), details).counted(connector);
             Resolved::Captured(Box::new(Target { is_partition, ..target }))
         }
         Lookup::NotCaptured => Resolved::NotCaptured,

@@ -21,8 +21,8 @@ pub(super) struct Schemas<'a> {
 }
 
 impl<'a> Schemas<'a> {
-    pub(super) fn new(config: &'a Connector) -> Result<Schemas<'a>, Ended> {
-        Ok(Schemas { registry: Registry::new(&config.capture.registry).map_err(fatal)?, status: &config.status })
+    pub(super) fn new(connector: &'a Connector) -> Result<Schemas<'a>, Ended> {
+        Ok(Schemas { registry: Registry::new(&connector.capture.registry).map_err(fatal)?, status: &connector.status })
     }
 
     /// Gives each subject its schema's id.
