@@ -327,19 +327,3 @@ fn an_upward_import_is_found() {
         assert_eq!(complaints(path, source, order).len(), expected, "{path}: {source}");
     }
 }
-
-/// These modules are listed as loggers under a name that is not their path, so each log line has to name it.
-#[test]
-fn sources_log_under_their_logger_names() {
-    let folders = ["polling", "replication", "snapshot"].map(|name| format!("cdc/src/source/{name}/"));
-    let mut found = Vec::new();
-    for file in rust_files().iter().filter(|file| folders.iter().any(|folder| file.path.starts_with(folder))) {
-        let code: String = file.text.split_whitespace().collect();
-        for level in ["error", "warn", "info", "debug", "trace"] {
-            if code.split(&format!("tracing::{level}!(")).skip(1).any(|call| !call.starts_with("target:LOG_TARGET")) {
-                found.push(format!("{}: a {level} line lacks `target: LOG_TARGET`", file.path));
-            }
-        }
-    }
-    assert_none(&found);
-}

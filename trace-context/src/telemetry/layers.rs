@@ -48,8 +48,7 @@ pub(super) fn parsed(filter: &str) -> Result<EnvFilter, String> {
             "{word} is not a log level; use error, warn, info, debug, trace or off, or target=level,…"
         ));
     }
-    EnvFilter::try_new(super::loggers::resolve_aliases(filter))
-        .map_err(|error| format!("{error}; use a level such as info, or target=level,…"))
+    EnvFilter::try_new(filter).map_err(|error| format!("{error}; use a level such as info, or target=level,…"))
 }
 
 /// Log lines on standard error, what puts another filter in place, and a warning if the filter cannot be read: then

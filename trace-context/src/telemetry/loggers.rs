@@ -3,9 +3,6 @@
 //! What is changed lies over the filter that the program started with, or was told to reload: it stays until it is taken
 //! back or the program ends. A logger without a level of its own has that of the longest name that its name begins with,
 //! and at last that of [`ROOT`]. Pure but for [`LEVELS`].
-//!
-//! Logger names are settings, so they must outlive the move of a module. The broker's former names are aliases here,
-//! and the connector's sources name their log targets explicitly.
 
 use std::collections::BTreeMap;
 
@@ -26,33 +23,34 @@ const CHANGED_MAX: usize = 200;
 const NAME_MAX: usize = 200;
 
 /// The loggers listed, which are modules that write lines. Any module of these crates can be named.
-const KNOWN: [&str; 33] = [
+const KNOWN: [&str; 34] = [
     "pillion",
     "pillion::embedded_postgres",
     "pillion::reloading",
     "pillion::sidecar",
     "pillion_broker",
-    "pillion_broker::broker",
-    "pillion_broker::catalogue",
-    "pillion_broker::checkpoints",
+    "pillion_broker::api::connection",
+    "pillion_broker::api::handlers",
+    "pillion_broker::api::network",
     "pillion_broker::config",
-    "pillion_broker::groups",
-    "pillion_broker::handlers",
-    "pillion_broker::hosting",
-    "pillion_broker::kafka_directory",
-    "pillion_broker::leftovers",
-    "pillion_broker::log",
-    "pillion_broker::maintenance",
-    "pillion_broker::network",
+    "pillion_broker::coordinator::groups",
+    "pillion_broker::coordinator::runtime",
+    "pillion_broker::coordinator::transactions",
+    "pillion_broker::metadata::catalogue",
+    "pillion_broker::metadata::checkpoints",
     "pillion_broker::partition",
-    "pillion_broker::start",
-    "pillion_broker::sync",
-    "pillion_broker::transactions",
+    "pillion_broker::partition::sync",
+    "pillion_broker::server::kafka_directory",
+    "pillion_broker::server::leftovers",
+    "pillion_broker::server::maintenance",
+    "pillion_broker::server::start",
+    "pillion_broker::state",
+    "pillion_broker::storage::log",
     "pillion_cdc",
     "pillion_cdc::connector",
-    "pillion_cdc::polling",
-    "pillion_cdc::replication",
-    "pillion_cdc::snapshot",
+    "pillion_cdc::source::polling",
+    "pillion_cdc::source::replication",
+    "pillion_cdc::source::snapshot",
     "pillion_client",
     "pillion_client::group",
     "pillion_client::metadata",
@@ -60,34 +58,6 @@ const KNOWN: [&str; 33] = [
     "pillion_client::transaction",
     "pillion_console",
     "pillion_trace_context",
-];
-
-/// Logger names that are not module paths, each with a module that it stands for.
-const ALIASES: &[(&str, &str)] = &[
-    ("pillion_broker::broker", "pillion_broker::state"),
-    ("pillion_broker::catalogue", "pillion_broker::metadata::catalogue"),
-    ("pillion_broker::checkpoints", "pillion_broker::metadata::checkpoints"),
-    ("pillion_broker::data_directory", "pillion_broker::storage::data_directory"),
-    ("pillion_broker::descriptors", "pillion_broker::server::descriptors"),
-    ("pillion_broker::disk", "pillion_broker::storage::disk"),
-    ("pillion_broker::dispatch", "pillion_broker::api::dispatch"),
-    ("pillion_broker::groups", "pillion_broker::coordinator::groups"),
-    ("pillion_broker::handlers", "pillion_broker::api::handlers"),
-    ("pillion_broker::hosting", "pillion_broker::coordinator::runtime"),
-    ("pillion_broker::internal_topics", "pillion_broker::state::internal_topics"),
-    ("pillion_broker::kafka_directory", "pillion_broker::server::kafka_directory"),
-    ("pillion_broker::leftovers", "pillion_broker::server::leftovers"),
-    ("pillion_broker::log", "pillion_broker::storage::log"),
-    ("pillion_broker::log::recovery", "pillion_broker::storage::log::snapshots"),
-    ("pillion_broker::log::timestamps", "pillion_broker::storage::log::segments::timestamps"),
-    ("pillion_broker::maintenance", "pillion_broker::server::maintenance"),
-    ("pillion_broker::network", "pillion_broker::api::connection"),
-    ("pillion_broker::network", "pillion_broker::api::network"),
-    ("pillion_broker::network::connection", "pillion_broker::api::connection"),
-    ("pillion_broker::network::listener", "pillion_broker::api::connection::accept"),
-    ("pillion_broker::opening", "pillion_broker::server::opening"),
-    ("pillion_broker::start", "pillion_broker::server::start"),
-    ("pillion_broker::transactions", "pillion_broker::coordinator::transactions"),
 ];
 
 /// The process's levels.
@@ -100,7 +70,7 @@ pub type LoggerChange = (String, Option<LevelFilter>);
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum LoggerError {
     /// No module is called that.
-    #[error("unknown logger {name}; use root or a module name, such as pillion_broker::log")]
+    #[error("unknown logger {name}; use root or a module name, such as pillion_broker::storage::log")]
     Unknown {
         /// The name.
         name: String,
@@ -156,24 +126,6 @@ pub(super) fn begin(filter: &str) {
     filter.clone_into(&mut LEVELS.lock().base);
 }
 
-/// Replaces each directive about an alias by directives about the modules that it stands for.
-pub(super) fn resolve_aliases(filter: &str) -> String {
-    // Two names can resolve to one module, and then the later directive wins: that must be the more specific one.
-    let mut directives: Vec<_> = filter.split(',').collect();
-    directives.sort_by_key(|directive| directive.matches("::").count());
-    directives.into_iter().flat_map(resolve).collect::<Vec<_>>().join(",")
-}
-
-/// `text` with its leading logger name replaced by each module that the name stands for.
-fn resolve(text: &str) -> Vec<String> {
-    let replaced = |(alias, module): &(&str, &str)| {
-        let rest = text.trim_start().strip_prefix(alias)?;
-        (rest.is_empty() || rest.starts_with([':', '=', '['])).then(|| format!("{module}{rest}"))
-    };
-    let resolved: Vec<_> = ALIASES.iter().filter_map(replaced).collect();
-    if resolved.is_empty() { vec![text.to_owned()] } else { resolved }
-}
-
 /// A filter and what lies over it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Levels {
@@ -217,11 +169,8 @@ impl Levels {
         names.extend(said.keys().cloned().chain([ROOT.to_owned()]));
         let root = said.remove(ROOT).unwrap_or(UNSAID);
         let in_force = |name: &str| {
-            let module = resolve(name).swap_remove(0);
-            let modules =
-                said.iter().flat_map(|(other, level)| resolve(other).into_iter().map(|other| (other, *level)));
-            let above = modules.filter(|(other, _)| module.starts_with(other));
-            above.max_by_key(|(other, _)| other.len()).map_or(root, |(_, level)| level)
+            let above = said.iter().filter(|(other, _)| name.starts_with(*other));
+            above.max_by_key(|(other, _)| other.len()).map_or(root, |(_, level)| *level)
         };
         let levels: BTreeMap<String, LevelFilter> =
             names.into_iter().map(|name| (name.clone(), in_force(&name))).collect();

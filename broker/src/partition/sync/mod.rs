@@ -56,7 +56,7 @@ impl SyncScheduler {
             let shared = Arc::clone(&self.shared);
             match std::thread::Builder::new().name("log-sync".to_owned()).spawn(move || shared.work()) {
                 Ok(thread) => queue.threads.push(thread),
-                Err(error) => tracing::error!(target: "pillion_broker::sync", %error, "cannot start a sync thread"),
+                Err(error) => tracing::error!(%error, "cannot start a sync thread"),
             }
         }
         drop(queue);
@@ -78,7 +78,7 @@ impl SyncScheduler {
         self.shared.wake.notify_all();
         for thread in threads {
             if thread.join().is_err() {
-                tracing::error!(target: "pillion_broker::sync", "a sync thread panicked");
+                tracing::error!("a sync thread panicked");
             }
         }
     }

@@ -3,10 +3,10 @@
 //! They stop saying so when rows get new ids (a table rewrite, a dump and restore) or when ids are assigned a second time
 //! (a failover that lost commits, a restored backup). Polling then stops, unless the operator has chosen what to assume.
 
+use super::Resumed;
 use super::look::{Found, Look, too_many};
 use super::poller::{Poller, Published, Stopped, refused};
 use super::window::{AHEAD_MAX, Digest, Origin, Seen, Window, WindowError};
-use super::{LOG_TARGET, Resumed};
 use crate::catalog::rewrites_query;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Lsn, ask};
@@ -121,7 +121,7 @@ impl Poller {
             self.options.status.progress().polling_assumed_published(look.next.cast_signed());
             "uncertain rows count as published"
         };
-        tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");
+        tracing::warn!("{doubt}: {rest}");
         self.window(window.number, Seen::default(), seen, look).await
     }
 

@@ -47,9 +47,6 @@ use crate::status::Status;
 use identity::NameLock;
 use poller::Poller;
 
-/// The logger name by which operators filter this module's log lines.
-const LOG_TARGET: &str = "pillion_cdc::polling";
-
 /// How often it is tried to take a name that another connector has.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 /// Events on their way; their bytes have a bound of their own.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::look::{Found, Look};
 use super::window::AHEAD_MAX;
-use super::{Delivery, LOG_TARGET, Options, Resumed, Said};
+use super::{Delivery, Options, Resumed, Said};
 use crate::memory;
 use crate::postgres::pgoutput::Relation;
 use crate::postgres::{Control, ControlError};
@@ -179,7 +179,6 @@ impl Poller {
         self.options.status.source().explain(false, Some(Obstacle::OpenTransaction(look.horizon)));
         if !self.has_said {
             tracing::warn!(
-                target: LOG_TARGET,
                 transaction = look.horizon,
                 "polling is waiting for an open transaction: more than {AHEAD_MAX} others have committed since it began. End that transaction (see pg_stat_activity.backend_xid)"
             );

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::LOG_TARGET;
 use crate::config::ConnectorConfig;
 use crate::handle::Connector;
 use crate::postgres::{Control, ControlError, PostgresUrl, Target};
@@ -45,7 +44,7 @@ pub(super) async fn drop_stale_slots(connector: Arc<Connector>) {
         interval = INTERVAL_MAX.min(interval + INTERVAL_MIN);
         for host in &hosts {
             if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, drop_stale_slot(&connector, host)).await {
-                tracing::debug!(target: LOG_TARGET, %host, reason = error.safe_message(), "cannot check for a stale slot");
+                tracing::debug!(%host, reason = error.safe_message(), "cannot check for a stale slot");
             }
         }
     }
@@ -65,7 +64,7 @@ async fn drop_stale_slot(connector: &Connector, host: &PostgresUrl) -> Result<()
     let confirmed = connector.status.snapshot().confirmed_lsn.to_string();
     let control = Control::connect(&host.clone().in_any_role()).await?;
     if !control.client().query(statement, &[&connector.slot, &confirmed, &session.server.system_id]).await?.is_empty() {
-        tracing::info!(target: LOG_TARGET, %host, slot = connector.slot, "dropped the stale slot of a former primary");
+        tracing::info!(%host, slot = connector.slot, "dropped the stale slot of a former primary");
     }
     Ok(())
 }

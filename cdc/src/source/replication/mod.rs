@@ -35,9 +35,6 @@ use table_watch::TableWatch;
 pub(crate) use table_watch::not_ready;
 use watchdog::{Monitor, SourceState, Watchdog, message_lock};
 
-/// The logger name by which operators filter this module's log lines.
-const LOG_TARGET: &str = "pillion_cdc::replication";
-
 /// How often a leader that waits for the slot checks whether a deposed leader has taken it again.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -245,7 +242,7 @@ impl PostgresSource {
         if recreates {
             let position = control.server_lsn().await?;
             let cause = format!("auto.init recreated the lost slot {slot}, and skipped its events before {position}");
-            tracing::warn!(target: LOG_TARGET, "{cause}");
+            tracing::warn!("{cause}");
             status.progress().recreating_slot(cause);
         }
         Ok(recreates)

@@ -8,7 +8,6 @@
 use pillion_trace_context::causes;
 use tokio_postgres::error::SqlState;
 
-use super::LOG_TARGET;
 use crate::catalog::{OutboxTable, PublishedTable, other_publications};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
 use crate::handle::Connector;
@@ -89,13 +88,13 @@ pub(super) async fn publish(
     match outcome {
         Ok(Outcome::Unchanged) => Ok(Outcome::Unchanged),
         Ok(outcome) => {
-            tracing::info!(target: LOG_TARGET, table = %table.name(), "the new outbox table was added to the publication");
+            tracing::info!(table = %table.name(), "the new outbox table was added to the publication");
             Ok(outcome)
         }
         Err(error) if error.is_retryable() || is_conflict(&error) => Err(ReplicationError::Lost(error.into())),
         Err(error) => {
             let reason = causes::text(&error);
-            tracing::warn!(target: LOG_TARGET, table = %table.name(), reason, "the new outbox table cannot be published");
+            tracing::warn!(table = %table.name(), reason, "the new outbox table cannot be published");
             Ok(Outcome::Unchanged)
         }
     }

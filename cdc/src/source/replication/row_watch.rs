@@ -9,7 +9,6 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::{Instant, sleep_until};
 
-use super::LOG_TARGET;
 use crate::catalog::Catalog;
 use crate::handle::Connector;
 use crate::postgres::profile::MONITOR;
@@ -119,7 +118,9 @@ impl RowWatch {
             let note = DatabaseNote::EventsWithoutRows;
             if matches!(note.load(control, &connector.slot).await, Ok(0)) {
                 note.store(control, &connector.slot, UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64).await;
-                tracing::info!(target: LOG_TARGET, "the service emits logical messages or deletes outbox rows, so backups now keep a copy of the slot");
+                tracing::info!(
+                    "the service emits logical messages or deletes outbox rows, so backups now keep a copy of the slot"
+                );
             }
             self.has_stored_note = true;
         }

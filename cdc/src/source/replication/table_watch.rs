@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
-use super::LOG_TARGET;
 use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, Selector, TableSet, TableTracker, is_named};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
 use crate::handle::Connector;
@@ -100,7 +99,7 @@ impl TableWatch {
         }
         if !self.has_started {
             for warning in captured::warnings(connector, self.tracker.tables()) {
-                tracing::warn!(target: LOG_TARGET, "{warning}");
+                tracing::warn!("{warning}");
             }
             self.has_started = true;
         }
@@ -245,7 +244,7 @@ impl TableWatch {
             left_out.extend(warnings.take(&captured::unmatched(entry)).map(|reason| (entry.clone(), reason)));
         }
         for warning in warnings.difference(&self.warnings) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
+            tracing::warn!("{warning}");
         }
         self.warnings = warnings;
         let mut captured = captured::list(config, tables);
@@ -325,10 +324,10 @@ fn log_added(config: &ConnectorConfig, table: &TableName, is_running: bool) {
     let publication = &config.publication;
     match is_running && !config.capture.snapshot.reads_tables() {
         true => {
-            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot {table}` to publish its rows")
+            tracing::warn!(%table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot {table}` to publish its rows")
         }
         false => {
-            tracing::info!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream")
+            tracing::info!(%table, publication, "the table was added to the publication; its earlier changes are not in the stream")
         }
     }
 }

@@ -16,7 +16,6 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::LOG_TARGET;
 use super::row_watch::RowWatch;
 use super::table_watch::TableWatch;
 use crate::catalog::{Candidate, Catalog, Lookup, Membership, RelationQuery, Selection, Tracker};
@@ -276,14 +275,14 @@ impl Monitor {
         status.source().sample(server_lsn);
         super::stall::explain(&self.control, status, self.walsender_pid).await;
         if let Some(reason) = self.warning.of(retained_bytes, state.safe_wal_bytes) {
-            tracing::warn!(target: LOG_TARGET, slot, retained_bytes, "{reason}");
+            tracing::warn!(slot, retained_bytes, "{reason}");
         }
         let synchronous = preflight::synchronous_standby(client, slot).await?;
         self.stream.withhold_flush(synchronous == Some(preflight::Synchronous::Wildcard));
         if std::mem::replace(&mut *self.shared.synchronous.lock(), synchronous) != synchronous
             && let Some(synchronous) = synchronous
         {
-            tracing::warn!(target: LOG_TARGET, "{}", synchronous.warning());
+            tracing::warn!("{}", synchronous.warning());
         }
         if let Some(tables) = &self.shared.tables {
             return tables.lock().await.check(&self.control, &self.connector).await;
@@ -329,7 +328,7 @@ impl Monitor {
         let advanced =
             timeout(ADVANCE_TIMEOUT, self.control.client().query(advance, &[&self.connector.slot, &lsn])).await;
         if let Ok(Err(error)) = advanced {
-            tracing::warn!(target: LOG_TARGET, reason = causes::text(&error), "the replication slot could not be advanced");
+            tracing::warn!(reason = causes::text(&error), "the replication slot could not be advanced");
         }
     }
 }

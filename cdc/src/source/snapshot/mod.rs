@@ -43,9 +43,6 @@ use crate::progress::{Choices, Progress};
 
 pub(crate) use rows::check_unfinished;
 
-/// The logger name by which operators filter this module's log lines.
-const LOG_TARGET: &str = "pillion_cdc::snapshot";
-
 /// A slot, and the rows before it.
 pub(crate) struct SnapshotSource {
     slot: PostgresSource,
@@ -147,7 +144,7 @@ impl SnapshotSource {
         let control = self.slot.prepare(false).await?;
         let (mut server, mut temporary) = connect(control.url(), &self.slot.connector.slot).await?;
         let temporary_name = format!("pillion_snapshot_{:016x}", rand::rng().random::<u64>());
-        tracing::info!(target: LOG_TARGET, "taking a snapshot; this waits for open transactions to finish");
+        tracing::info!("taking a snapshot; this waits for open transactions to finish");
         // As servers before 15 take it too.
         let create = format!("CREATE_REPLICATION_SLOT {temporary_name} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT");
         let answer = temporary.command(&create).await?;

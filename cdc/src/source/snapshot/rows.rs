@@ -3,7 +3,7 @@
 use tokio::sync::{mpsc, watch};
 use tokio_postgres::error::SqlState;
 
-use super::{LOG_TARGET, of_stopped};
+use super::of_stopped;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::{Walsender, WalsenderError};
 use crate::postgres::{Control, Lsn, PostgresUrl};
@@ -38,7 +38,7 @@ pub(super) async fn begin(
         copied => copied?,
     };
     crate::setup::enable_failover(&source.connector.postgres, &source.connector.slot).await.map_err(of_control)?;
-    tracing::info!(target: LOG_TARGET, slot = source.connector.slot, position = %window.end(), "replication slot created; existing rows are published first");
+    tracing::info!(slot = source.connector.slot, position = %window.end(), "replication slot created; existing rows are published first");
     let (_, stream) = source.open(None).await?;
     drop(temporary);
     say(&mut poller, &look, Some((&window, None))).await.map_err(of_stopped)?;
@@ -108,6 +108,6 @@ async fn say(poller: &mut Poller, look: &Look, window: Option<(&Window, Option<P
         poller.say(ReplicationEvent::KeepAlive { wal_end, is_urgent: true }, 0).await?;
     }
     poller.end_look().await?;
-    tracing::info!(target: LOG_TARGET, "the initial snapshot has been read");
+    tracing::info!("the initial snapshot has been read");
     Ok(())
 }

@@ -19,11 +19,11 @@ fn change(name: &str, level: Option<LevelFilter>) -> LoggerChange {
 
 #[test]
 fn a_logger_has_the_level_of_the_longest_name_above_it() {
-    let levels = levels("info,pillion_cdc=debug,pillion_cdc::snapshot=error,pillion_client=off,[spans]=trace");
+    let levels = levels("info,pillion_cdc=debug,pillion_cdc::source::snapshot=error,pillion_client=off,[spans]=trace");
     assert_eq!(level_of(&levels, ROOT), LevelFilter::INFO);
-    assert_eq!(level_of(&levels, "pillion_broker::log"), LevelFilter::INFO);
+    assert_eq!(level_of(&levels, "pillion_broker::storage::log"), LevelFilter::INFO);
     assert_eq!(level_of(&levels, "pillion_cdc::connector"), LevelFilter::DEBUG);
-    assert_eq!(level_of(&levels, "pillion_cdc::snapshot"), LevelFilter::ERROR);
+    assert_eq!(level_of(&levels, "pillion_cdc::source::snapshot"), LevelFilter::ERROR);
     assert_eq!(level_of(&levels, "pillion_client"), LevelFilter::OFF);
     assert!(levels.list().iter().all(|(name, _)| !name.contains('[')));
 }
@@ -31,7 +31,7 @@ fn a_logger_has_the_level_of_the_longest_name_above_it() {
 #[test]
 fn a_filter_that_names_no_level_for_all_lets_errors_through() {
     assert_eq!(level_of(&levels("pillion_broker=debug"), ROOT), LevelFilter::ERROR);
-    assert_eq!(level_of(&levels("pillion_broker"), "pillion_broker::log"), LevelFilter::TRACE);
+    assert_eq!(level_of(&levels("pillion_broker"), "pillion_broker::storage::log"), LevelFilter::TRACE);
 }
 
 #[test]
@@ -40,10 +40,10 @@ fn a_change_lies_over_the_filter_and_is_taken_back() {
     let both = [change("pillion_broker", Some(LevelFilter::DEBUG)), change(ROOT, Some(LevelFilter::WARN))];
     let changed = base.with(&both).unwrap();
     assert_eq!(changed.filter(), "info,pillion_broker=warn,pillion_broker=debug,warn");
-    assert_eq!(level_of(&changed, "pillion_broker::log"), LevelFilter::DEBUG);
+    assert_eq!(level_of(&changed, "pillion_broker::storage::log"), LevelFilter::DEBUG);
     assert_eq!(level_of(&changed, "pillion_cdc"), LevelFilter::WARN);
     let back = changed.with(&[change("pillion_broker", None)]).unwrap();
-    assert_eq!(level_of(&back, "pillion_broker::log"), LevelFilter::WARN);
+    assert_eq!(level_of(&back, "pillion_broker::storage::log"), LevelFilter::WARN);
 }
 
 #[test]
@@ -56,9 +56,10 @@ fn the_library_reads_the_filter_as_the_list_does() {
 
 #[test]
 fn a_module_that_is_listed_nowhere_can_be_named() {
-    let changed = levels("info").with(&[change("pillion_broker::log::recovery", Some(LevelFilter::TRACE))]).unwrap();
-    assert_eq!(level_of(&changed, "pillion_broker::log::recovery"), LevelFilter::TRACE);
-    assert_eq!(level_of(&changed, "pillion_broker::log"), LevelFilter::INFO);
+    let changed =
+        levels("info").with(&[change("pillion_broker::storage::log::recovery", Some(LevelFilter::TRACE))]).unwrap();
+    assert_eq!(level_of(&changed, "pillion_broker::storage::log::recovery"), LevelFilter::TRACE);
+    assert_eq!(level_of(&changed, "pillion_broker::storage::log"), LevelFilter::INFO);
 }
 
 #[test]
@@ -83,8 +84,8 @@ fn changed_loggers_are_bounded() {
 #[test]
 fn each_module_listed_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for name in KNOWN.into_iter().flat_map(resolve).chain(ALIASES.iter().map(|(_, module)| (*module).to_owned())) {
-        let (crate_name, module) = name.split_once("::").unwrap_or((&name, "lib"));
+    for name in KNOWN {
+        let (crate_name, module) = name.split_once("::").unwrap_or((name, "lib"));
         let module = &module.replace("::", "/");
         let folder = match crate_name {
             "pillion" => "pillion".to_owned(),
@@ -93,20 +94,7 @@ fn each_module_listed_is_there() {
         let source = root.join(folder).join("src");
         let is_there = source.join(format!("{module}.rs")).exists()
             || source.join(module).join("mod.rs").exists()
-            // The connector's sources and the broker's sync threads log under these names by an explicit target.
-            || (crate_name == "pillion_cdc" && source.join("source").join(module).is_dir())
-            || name == "pillion_broker::sync"
             || (module == "lib" && source.join("main.rs").exists());
         assert!(is_there, "{name} in {}", source.display());
     }
-}
-
-#[test]
-fn an_alias_sets_the_level_of_its_modules() {
-    assert_eq!(
-        resolve_aliases("info,pillion_broker::groups::shard,pillion_broker::network=debug,pillion_broker::logs=off"),
-        "info,pillion_broker::api::connection=debug,pillion_broker::api::network=debug,pillion_broker::logs=off,\
-         pillion_broker::coordinator::groups::shard"
-    );
-    assert_eq!(level_of(&levels("info,pillion_broker::storage=debug"), "pillion_broker::log"), LevelFilter::DEBUG);
 }
