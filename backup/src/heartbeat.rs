@@ -1,8 +1,7 @@
 //! The object that a running broker keeps changing, so that an empty node does not replace it.
 //!
 //! A reader watches for a change, so no two clocks are compared. In a directory, the object is `heartbeat`. A bucket may
-//! limit the versions of a key, so there it moves to a new key below `heartbeats/` after a few writes. Release 0.3.0 reads
-//! only `heartbeat`, which in a bucket holds a placeholder whose timeout never passes.
+//! limit the versions of a key, so there it moves to a new key below `heartbeats/` after a few writes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +23,8 @@ const BYTES_MAX: u64 = 4096;
 const BEATS_PER_TIMEOUT: u32 = 6;
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-const PLACEHOLDER_TIMEOUT_MS: u64 = 100 * 365 * 86_400_000;
+/// A key can vanish between a listing and its read only when its writer moves on, which takes several seconds.
+const LISTINGS_MAX: usize = 3;
 
 /// One process's sign of life.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,8 @@ pub struct Heartbeat {
     /// The history and the number of the complete last backup, once the writer has stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released_after: Option<(String, u64)>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Releases 0.4.0 and 0.5.0 stored such an object in a bucket. It stands for no writer.
+    #[serde(default, skip_serializing)]
     is_placeholder: bool,
 }
 
@@ -71,24 +72,27 @@ impl Heartbeat {
 
     /// The destination's heartbeats in a stable order, without damaged ones.
     pub async fn read_all(store: &Store) -> Result<Vec<Self>> {
-        let mut all = Vec::from_iter(Self::read(store, KEY).await?);
-        for key in rotating_keys(store).await? {
-            all.extend(Self::read(store, &key).await?);
+        for _ in 0..LISTINGS_MAX {
+            let rotating = rotating_keys(store).await?;
+            if let Some(all) = Self::read_listed(store, &rotating).await? {
+                return Ok(all);
+            }
         }
-        // The key may have changed since the listing, and the placeholder still shows that there is a writer.
-        if let [only @ Self { is_placeholder: true, .. }] = &mut all[..] {
-            only.timeout_ms = only.timeout_ms.min(TIMEOUT_MAX.as_millis() as u64);
-        } else {
-            all.retain(|heartbeat| !heartbeat.is_placeholder);
-        }
-        Ok(all)
+        Err(store.failure("read", FOLDER, "the heartbeats keep changing".to_owned()))
     }
 
-    async fn read(store: &Store, key: &str) -> Result<Option<Self>> {
-        match store.get(key, BYTES_MAX).await {
-            Err(BackupError::Missing { .. }) => Ok(None),
-            read => Ok(serde_json::from_slice(&read?).ok()),
+    /// Returns `None` if one of the `rotating` keys is gone. Its writer is alive then, and has a key that is not listed.
+    async fn read_listed(store: &Store, rotating: &[String]) -> Result<Option<Vec<Self>>> {
+        let mut all: Vec<Self> = Vec::new();
+        for key in std::iter::once(KEY).chain(rotating.iter().map(String::as_str)) {
+            match store.get(key, BYTES_MAX).await {
+                Err(BackupError::Missing { .. }) if key == KEY => {}
+                Err(BackupError::Missing { .. }) => return Ok(None),
+                content => all.extend(serde_json::from_slice(&content?).ok()),
+            }
         }
+        all.retain(|heartbeat| !heartbeat.is_placeholder);
+        Ok(Some(all))
     }
 
     async fn write(&self, store: &Store, key: &str) -> Result<()> {
@@ -158,8 +162,6 @@ impl HeartbeatWriter {
         let key = format!("{FOLDER}/{:016x}-{}", heartbeat.writer, state.writes / WRITES_PER_KEY);
         state.writes += 1;
         heartbeat.write(&self.store, &key).await?;
-        // Release 0.3.0 may have used up that key's versions, and then cannot claim the backups either.
-        let _ = self.write_placeholder(heartbeat).await;
         // The first write deletes nothing, so that two nodes which claim the backups at once see each other.
         let has_moved = state.key.replace(key.clone()).is_some_and(|previous| previous != key);
         if has_moved || state.is_released {
@@ -167,21 +169,12 @@ impl HeartbeatWriter {
                 // The expiry of backups reports a destination that refuses deletes.
                 let _ = self.store.delete(&other).await;
             }
+            // A release that did not rotate its key has left its last heartbeat there.
+            if self.store.get(KEY, BYTES_MAX).await.is_ok() {
+                let _ = self.store.delete(KEY).await;
+            }
         }
         Ok(())
-    }
-
-    /// After a clean stop it gets the usual timeout, so that a return to release 0.3.0 still restores by itself.
-    async fn write_placeholder(&self, heartbeat: &Heartbeat) -> Result<()> {
-        let timeout_ms = if heartbeat.released_after.is_some() { heartbeat.timeout_ms } else { PLACEHOLDER_TIMEOUT_MS };
-        if Heartbeat::read(&self.store, KEY).await?.is_some_and(|it| it.is_placeholder && it.timeout_ms == timeout_ms) {
-            return Ok(());
-        }
-        // The host is the only text that release 0.3.0 shows while it waits.
-        let host = "a later release; if that has stopped, run `pillion restore`".to_owned();
-        Heartbeat { host, timeout_ms, is_placeholder: true, released_after: None, ..heartbeat.clone() }
-            .write(&self.store, KEY)
-            .await
     }
 }
 
@@ -209,7 +202,6 @@ mod tests {
     async fn a_bucket_gets_few_versions_of_each_key_and_keeps_no_old_key() -> Result<()> {
         let store = Store::in_memory();
         writer(1, &store).beat().await?;
-        let placeholder = Heartbeat::read(&store, KEY).await?;
         let successor = writer(2, &store);
         let mut versions = std::collections::BTreeMap::<_, u32>::new();
         for _ in 0..100 {
@@ -219,24 +211,38 @@ mod tests {
             }
         }
         assert!(versions.values().all(|count| *count <= 10), "{versions:?}");
-        assert_eq!(Heartbeat::read(&store, KEY).await?, placeholder);
         assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { writer: 2, .. }]));
         Ok(())
     }
 
     #[tokio::test]
-    async fn an_older_node_is_seen_and_waits_until_a_clean_stop() -> Result<()> {
+    async fn a_stored_placeholder_is_no_writer_and_a_stored_heartbeat_lasts_until_it_is_replaced() -> Result<()> {
         let store = Store::in_memory();
-        let older = r#"{"version":1,"host":"old","writer":7,"timeMs":1,"timeoutMs":60000}"#;
-        store.put(KEY, older.into()).await?;
+        let placeholder =
+            r#"{"version":1,"host":"","writer":7,"timeMs":1,"timeoutMs":3153600000000,"isPlaceholder":true}"#;
+        store.put(KEY, placeholder.into()).await?;
+        assert_eq!(Heartbeat::read_all(&store).await?, []);
+
+        store.put(KEY, r#"{"version":1,"host":"old","writer":7,"timeMs":1,"timeoutMs":60000}"#.into()).await?;
         assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { writer: 7, .. }]));
         let writer = writer(1, &store);
-        writer.beat().await?;
-        assert_eq!(Heartbeat::read(&store, KEY).await?.unwrap().timeout_ms, PLACEHOLDER_TIMEOUT_MS);
         writer.release("history".to_owned(), 3).await?;
         writer.beat().await?;
-        assert_eq!(Heartbeat::read(&store, KEY).await?.unwrap().timeout(), TIMEOUT_MAX);
         assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { released_after: Some((_, 3)), .. }]));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_writer_that_moves_during_a_read_is_not_missed() -> Result<()> {
+        let store = Store::in_memory();
+        let writer = writer(1, &store);
+        writer.beat().await?;
+        let outdated = rotating_keys(&store).await?;
+        for _ in 0..WRITES_PER_KEY {
+            writer.beat().await?;
+        }
+        assert_eq!(Heartbeat::read_listed(&store, &outdated).await?, None);
+        assert!(matches!(Heartbeat::read_all(&store).await?[..], [Heartbeat { writer: 1, .. }]));
         Ok(())
     }
 }

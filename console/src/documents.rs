@@ -18,7 +18,6 @@ pub struct CapturedTable {
     /// Its latest snapshot.
     pub snapshot: TableSnapshot,
     /// `None` while its records can be trusted to equal its rows.
-    #[serde(default)]
     pub stale: Option<Staleness>,
 }
 
@@ -82,10 +81,8 @@ pub struct Subscription {
     /// The age of the oldest pending event.
     pub oldest_age_ms: Option<u64>,
     /// Its event types, if the user may see them. Those with a handler come first.
-    #[serde(default)]
     pub types: Vec<pillion_cdc::subscription::EventType>,
     /// Whether a limit has left out some of the types.
-    #[serde(default)]
     pub has_more_types: bool,
     /// Messages for an operator.
     pub problems: Vec<String>,
@@ -122,7 +119,6 @@ pub struct Backups {
     /// The time of the newest backup at the destination, in milliseconds since 1970.
     pub newest_ms: Option<i64>,
     /// By slot, a time after which none of its events was committed. It is much earlier if the connector was behind.
-    #[serde(default)]
     pub published_ms: BTreeMap<String, i64>,
     /// The size of its logs.
     pub bytes: Option<u64>,

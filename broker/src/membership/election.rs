@@ -162,9 +162,7 @@ impl Candidacy {
     pub(super) fn stand(&self, at: &Situation<'_>, next: &mut Row) {
         let timeout_ms = at.settings.session_timeout_ms;
         let has_waited = |since_ms: Option<u64>, wait_ms| since_ms.is_some_and(|since| at.now_ms - since >= wait_ms);
-        // Logs cannot be compared with those of the previous release.
-        let is_earlier_release = |node_id| at.peers.status(node_id).is_some_and(|status| status.condition.is_none());
-        if at.is_too_weak(at.node_id()) || (at.standing == Standing::InDoubt && at.rivals().any(is_earlier_release)) {
+        if at.is_too_weak(at.node_id()) {
             return;
         }
         let mut complete = at.others().filter(|node_id| at.row.is_electable(*node_id));

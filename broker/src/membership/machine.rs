@@ -352,13 +352,6 @@ impl Machine {
         let is_reached = at.others().all(|node_id| at.peers.is_lost(node_id) || at.peers.status(node_id).is_some())
             && at.peers.all_reach(at.settings.incarnation);
         self.is_reachable |= is_reached && self.serving_leader(&at).is_some();
-        // A leader of the previous release verifies nobody, and relies on the in-sync set alone.
-        let is_in_sync =
-            |it: &Leading| it.is_serving && it.in_sync.difference(&it.silent).any(|id| *id == at.node_id());
-        if at.peers.condition(at.row.leader).is_none() && at.leader().is_some_and(is_in_sync) && !at.has_failed {
-            let epoch = at.row.epoch;
-            self.facts.integrity.verify(epoch);
-        }
     }
 
     /// Lets a follower discard its failed logs, once the row says that it has lost data.
@@ -488,13 +481,13 @@ impl Machine {
             is_leaving: at.is_leaving,
             failure: self.facts.failure,
             has_critical_problem: self.facts.has_critical_problem,
-            condition: Some(Condition {
+            condition: Condition {
                 standing: at.standing,
                 reaches: at.peers.reached(),
                 protections: at.settings.protections.clone(),
                 uses_tls: at.settings.uses_tls,
                 reaches_sources: at.reaches_sources,
-            }),
+            },
         });
         if status != self.status || at.now_ms >= self.heartbeat_due_ms {
             self.status = status;

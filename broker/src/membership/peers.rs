@@ -150,7 +150,7 @@ impl Peers {
     }
 
     pub(super) fn condition(&self, node_id: NodeId) -> Option<&Condition> {
-        self.status(node_id)?.condition.as_ref()
+        self.status(node_id).map(|status| &status.condition)
     }
 
     /// The processes that have responded at their addresses.
@@ -162,8 +162,7 @@ impl Peers {
     /// itself.
     pub(super) fn all_reach(&self, incarnation: u64) -> bool {
         let others = self.running().filter(|status| status.incarnation != incarnation && !status.is_leaving);
-        let mut reports =
-            others.filter_map(|status| Some((&status.condition.as_ref()?.reaches, status.leading.is_some())));
+        let mut reports = others.map(|status| (&status.condition.reaches, status.leading.is_some()));
         reports.all(|(reaches, is_leader)| reaches.contains(&incarnation) || (reaches.is_empty() && !is_leader))
     }
 

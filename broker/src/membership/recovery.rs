@@ -77,10 +77,6 @@ impl Recovery {
         // An in-sync member must have stored this epoch, so that it acknowledges nothing more to an earlier leader.
         let is_ready = |it: &&Status| it.row.epoch == at.row.epoch || !at.row.is_electable(it.member.node_id);
         let status = |id| at.peers.status(id).filter(is_ready).filter(|_| !at.peers.is_lost(id));
-        // The previous release cannot be compared with, and relies on the in-sync set alone.
-        for node_id in at.others().filter(|id| status(*id).is_some_and(|status| status.condition.is_none())) {
-            self.compared.insert(node_id, Standing::Unverified);
-        }
         if self.in_sync_standings(at).any(|standing| standing == Standing::Verified) {
             return true;
         }

@@ -34,9 +34,7 @@ pub(crate) struct Status {
     /// See [`super::Event::ProblemsChecked`].
     #[serde(default)]
     pub(super) has_critical_problem: bool,
-    /// Absent from a release that neither verifies nor compares logs.
-    #[serde(default)]
-    pub(super) condition: Option<Condition>,
+    pub(super) condition: Condition,
 }
 
 impl Status {

@@ -23,7 +23,8 @@ use super::PeerError;
 use super::connection::{Connection, Stream};
 
 const MAGIC: &[u8; 8] = b"PILLION\0";
-/// The protocol versions that this release speaks. A later release must keep the old ones for a rolling upgrade.
+/// The protocol versions that this release speaks. A release that changes the protocol raises both, and tells users to stop
+/// all members.
 const VERSION_MIN: i16 = 1;
 const VERSION_MAX: i16 = 1;
 const GREETING_BYTES_MAX: usize = 1 << 10;

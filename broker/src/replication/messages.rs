@@ -160,7 +160,7 @@ struct Extension {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Measurement {
     pub(super) lag_records: i64,
-    /// Whether the follower has all that the leader had when the session began. The previous release does not send it.
+    /// Whether the follower has all that the leader had when the session began.
     pub(super) is_verified: bool,
 }
 
@@ -222,5 +222,5 @@ pub(super) fn decode_updates(frame: &Bytes) -> Result<(Vec<(LogKey, Update)>, Me
         }
     }
     let lag_records = reader.get_i64()?;
-    Ok((updates, Measurement { lag_records, is_verified: reader.remaining() > 0 && reader.get_i8()? != 0 }))
+    Ok((updates, Measurement { lag_records, is_verified: reader.get_i8()? != 0 }))
 }

@@ -28,7 +28,7 @@ pub(super) struct ConditionalCommits {
 }
 
 impl BrokerState {
-    /// A replica set's next leader may be an earlier release, and `log.durability=async` has no sync to save.
+    /// A replica set's next leader could not check a condition, and `log.durability=async` has no sync to save.
     pub(crate) fn supports_conditional_commits(&self) -> bool {
         self.partitions.replication.is_none() && self.partitions.durability == Durability::Sync
     }
@@ -81,7 +81,7 @@ impl BrokerState {
 
     /// Lowers the directory's format again, if that is safe. Call it once the logs are closed. Blocks.
     pub(crate) fn close_conditional_commits(&self) {
-        const ADVICE: &str = "Before you use an earlier release or Kafka on the data directory, repair any offline \
+        const ADVICE: &str = "Before you use Kafka on the data directory, repair any offline \
                               partition or full disk, then start this release again and stop it";
         *self.conditional_commits.is_closed.lock() = true;
         let topics = self.topics.snapshot().sorted();

@@ -75,7 +75,7 @@ impl JournalFile {
     }
 }
 
-/// Removes the journal durably, if there is one, and returns the directory to the format of earlier releases.
+/// Removes the journal durably, if there is one, and returns the directory to format 1.
 ///
 /// # Errors
 /// The disk's error. The entries may or may not be replayed then.
@@ -83,7 +83,7 @@ pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> io::Result<()> {
     disk.remove(&root.join(JOURNAL))?;
     disk.sync_directory(root)?;
     if let Err(error) = mark_journaled(disk, root, false) {
-        tracing::warn!(%error, "cannot restore data directory format 1, so earlier releases will refuse the directory");
+        tracing::warn!(%error, "cannot restore data directory format 1");
     }
     Ok(())
 }

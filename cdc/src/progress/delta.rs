@@ -16,7 +16,7 @@ use super::record::{self, RecordError};
 /// No slot's name has a slash.
 pub(crate) const KEY_SUFFIX: &[u8] = b"/delta";
 const VERSION: [u8; 2] = 3_i16.to_be_bytes();
-/// Smaller states are written whole, which earlier builds can read.
+/// Smaller states are written whole.
 const STATE_BYTES_MIN: usize = 16 << 10;
 /// This bounds a reader's search for the base.
 const DELTAS_MAX: usize = 256;

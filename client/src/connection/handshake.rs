@@ -14,7 +14,7 @@ const FIRST_VERSION: i16 = 3;
 /// A broker that does not know the version asked for answers in version 0 with UNSUPPORTED_VERSION; it is asked again
 /// in version 0, which all speak.
 pub(super) async fn negotiate(connection: &Connection, reads_whole_log: bool) -> Result<ApiVersions, ConnectionError> {
-    // The broker exempts the name that earlier releases send, so that their connectors keep working.
+    // The broker exempts the name "pillion" from its committed view.
     let name = if reads_whole_log { "pillion" } else { "pillion-client" };
     let request = ApiVersionsRequest {
         client_software_name: name.to_owned(),

@@ -82,7 +82,7 @@ impl fmt::Display for Subject {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
-    /// The name of a [`Code`], possibly of a later release.
+    /// The name of a [`Code`].
     pub code: String,
     /// Its current severity.
     pub severity: Severity,

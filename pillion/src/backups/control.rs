@@ -106,8 +106,7 @@ async fn accept(listener: UnixListener, _file: SocketFile, requests: mpsc::Sende
 
 async fn respond(mut client: UnixStream, requests: mpsc::Sender<Request>) -> Result<()> {
     let (request, mut updates) = watch::channel(Update::Progress(0, 0));
-    // Release 0.2.0 sends nothing.
-    let starts_over = matches!(timeout(5 * HEARTBEAT, client.read_u8()).await, Ok(Ok(1)));
+    let starts_over = timeout(SILENCE_MAX, client.read_u8()).await?? == 1;
     requests.send(Request { kind: if starts_over { Kind::StartOver } else { Kind::Manual }, updates: request }).await?;
     loop {
         // This fails once the last update has been sent.

@@ -393,7 +393,8 @@ async fn capture_many_tables(set: &mut Set) -> Result<()> {
         set.start_member(id, &flags).await?;
         set.leader().await?;
     }
-    let leader = set.node(set.leader().await?)?;
+    let first_leader = set.leader().await?;
+    let leader = set.node(first_leader)?;
     leader.until_ready().await?;
     for count in 1..=3 {
         client.batch_execute("INSERT INTO t0 DEFAULT VALUES").await?;
@@ -404,12 +405,19 @@ async fn capture_many_tables(set: &mut Set) -> Result<()> {
         topics.split_whitespace().find(|word| word.starts_with("__pillion-progress-")).context("no topic")?;
     let sizes = leader.cli(r"consume --read-committed -e --format=%S\n").arg(progress).succeed().await?;
     let sizes: Vec<usize> = sizes.lines().map(str::parse).collect::<Result<_, _>>()?;
-    ensure!(sizes.len() >= 3 && sizes.iter().rev().take(3).all(|size| *size > 16 << 10), "{sizes:?}");
+    ensure!(sizes.iter().any(|size| *size > 16 << 10) && sizes.last() < Some(&1024), "{sizes:?}");
+
+    set.end(first_leader, Program::kill).await?;
+    client.batch_execute("INSERT INTO t0 DEFAULT VALUES").await?;
+    let successor = set.node(set.leader().await?)?;
+    let keys = successor.cli(r"consume pillion.public.t0 --count 4 --format=%k\n").succeed().await?;
+    let ids: String = keys.chars().filter(char::is_ascii_digit).collect();
+    ensure!(ids == "1234", "{keys}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_writes_whole_progress_records_that_an_earlier_release_can_continue_from() -> Result<()> {
+async fn a_new_leader_continues_from_the_progress_deltas_of_its_predecessor() -> Result<()> {
     let mut set = Set::new().await?;
     let outcome = capture_many_tables(&mut set).await;
     set.finish(outcome).await

@@ -115,10 +115,7 @@ impl ReplicaSetAdmin {
             ReplicaSetCommand::ElectUnclean { node_id } => self.call(node_id, AdminRequest::Status).await?,
             _ => self.status().await?,
         };
-        let request = match status.is_verified {
-            Some(_) => AdminRequest::ExecuteWithTicket(command.into(), self.ticket),
-            None => AdminRequest::Execute(command.into()),
-        };
+        let request = AdminRequest::ExecuteWithTicket(command.into(), self.ticket);
         match (self.call(status.node_id, request).await?, &self.ticket_failure) {
             (Err(CommandError::OtherDatabase), Some(error)) => Err(ReplicaSetError::new(format!(
                 "cannot write to pillion_replica_sets, which proves that this is the members' database: {error}"
@@ -144,7 +141,7 @@ impl ReplicaSetAdmin {
             (status.node_id, in_sync.iter().any(|it| it.node_id == status.node_id && !it.is_silent));
         let is_safe = match command {
             ReplicaSetCommand::Repair => absent.len() < status.min_in_sync_replicas.min(in_sync.len()),
-            _ => status.leader.is_some() || (is_in_sync && status.is_verified != Some(false)),
+            _ => status.leader.is_some() || (is_in_sync && status.is_verified),
         };
         if is_safe {
             return None;

@@ -80,7 +80,6 @@ impl Shared {
         for bytes_max in PATCH_BYTES {
             let (topic_id, index) = (log.0.as_bytes(), log.1.to_be_bytes());
             let request = [&topic_id[..], &index, &offset.to_be_bytes(), &bytes_max.to_be_bytes()].concat();
-            // A member of an earlier release closes the connection.
             let Ok(mut batches) = client.call(RequestKind::Heal, &request, REQUEST_TIMEOUT).await else {
                 return Outcome::Unavailable;
             };

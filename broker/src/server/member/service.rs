@@ -25,9 +25,7 @@ const ENDS_MAX: usize = 10;
 pub(super) enum AdminRequest {
     /// The response is a `ReplicaSetStatus`.
     Status,
-    /// The response is a `Result<(), CommandError>`. Only members of the previous release run it without a ticket.
-    Execute(Command),
-    /// Likewise.
+    /// The response is a `Result<(), CommandError>`.
     ExecuteWithTicket(Command, u64),
     /// The response is the number of partitions with records, and the names and end offsets of some.
     Ends,
@@ -74,10 +72,6 @@ impl Shared {
     async fn administer(&self, request: &[u8]) -> Option<Bytes> {
         match serde_json::from_slice(request).ok()? {
             AdminRequest::Status => encode(&self.status()),
-            AdminRequest::Execute(_) => {
-                let refusal = "the members need a proof that this command uses their database. Use a newer pillion";
-                encode(&Err::<(), _>(CommandError::Arbiter(refusal.to_owned())))
-            }
             AdminRequest::ExecuteWithTicket(command, ticket) => encode(&match self.arbiter.accepts(ticket).await {
                 Ok(true) => self.command(command).await,
                 Ok(false) => Err(CommandError::OtherDatabase),

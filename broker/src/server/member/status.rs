@@ -85,9 +85,8 @@ pub struct ReplicaSetStatus {
     /// [`crate::ReplicaSetCommand::ElectUnclean`].
     #[serde(default)]
     pub would_lose_records: bool,
-    /// Whether the reporting member's logs have matched a leader's since it started; `None` from an earlier release.
-    #[serde(default)]
-    pub is_verified: Option<bool>,
+    /// Whether the reporting member's logs have matched a leader's since it started.
+    pub is_verified: bool,
     /// While no leader serves and the reporting member has no records: the advice to restore the backups that exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_advice: Option<String>,
@@ -148,7 +147,7 @@ impl ReplicaSetStatus {
             copied_bytes: 0,
             waiting_for: Vec::from_iter(view.waiting_for.iter().copied()),
             would_lose_records: view.would_lose_records,
-            is_verified: Some(view.standing == Standing::Verified),
+            is_verified: view.standing == Standing::Verified,
         }
     }
 }

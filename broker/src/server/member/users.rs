@@ -17,7 +17,6 @@ use crate::state::cluster::Phase;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const DELAY_MIN: Duration = Duration::from_millis(250);
-/// A leader of an earlier release never accepts an offer.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Offers the users at the start of a follower's term, and after each reload.

@@ -30,7 +30,7 @@ use crate::publish::{Asked, PublishError};
 
 /// The most records that are gathered before they are handed over, so that the cluster has work while the next are read.
 const GATHERED_MAX: usize = 512;
-/// The header of a progress record that has its last row's commit time, in decimal. Earlier releases ignore it.
+/// The header of a progress record that has its last row's commit time, in decimal.
 const COMMIT_TIME_HEADER: &str = "commit-time";
 
 /// A producer of transactions, and the one being filled.
@@ -48,8 +48,6 @@ pub(super) struct Transactions {
     key: Bytes,
     /// Its commit may be in flight. If that fails, the later ones fail too, and this producer is dropped.
     base: Option<delta::Base>,
-    /// False in a replica set, whose next leader may be an earlier release that cannot read them.
-    writes_deltas: bool,
     progress: Option<Progress>,
     /// [`Publisher::other_system`](crate::publish::Publisher::other_system).
     pub(super) other_system: Option<String>,
@@ -110,7 +108,6 @@ impl Transactions {
             topic: topic.into(),
             key,
             base: None,
-            writes_deltas: cluster.connector.leadership.is_none(),
             progress,
             other_system,
             commit_time,
@@ -193,7 +190,7 @@ impl Transactions {
         let (value, headers) = (progress::encode(progress), with_commit_time(headers, self.commit_time));
         let (key, stored, base) = match self.base.take().and_then(|mut base| Some((base.delta(progress)?, base))) {
             Some((stored, base)) => ([&self.key, delta::KEY_SUFFIX].concat().into(), stored, Some(base)),
-            None => (self.key.clone(), value.clone(), self.writes_deltas.then(|| delta::Base::of(progress)).flatten()),
+            None => (self.key.clone(), value.clone(), delta::Base::of(progress)),
         };
         let record = (value, headers[..].into());
         self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));

@@ -27,13 +27,10 @@ pub(super) struct Overview {
     pub(super) version: String,
     pub(super) process: Option<Process>,
     pub(super) broker: Option<Broker>,
-    #[serde(default)]
     pub(super) connectors: Vec<Connector>,
-    #[serde(default)]
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) backups: Option<Backups>,
-    /// `None` from release 0.2.0 and earlier.
-    pub(super) problems: Option<Vec<Problem>>,
+    pub(super) problems: Vec<Problem>,
     #[serde(skip)]
     pub(super) captured: CapturedTables,
 }
@@ -50,7 +47,6 @@ impl Overview {
 pub(super) struct CapturedTables {
     pub(super) total: usize,
     /// How many of the total are stale.
-    #[serde(default)]
     pub(super) stale: usize,
     pub(super) tables: Vec<CapturedTable>,
 }
@@ -72,7 +68,7 @@ pub(super) struct Broker {
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
     pub(super) connections: u64,
-    #[serde(default, rename = "offlinePartitions")]
+    #[serde(rename = "offlinePartitions")]
     pub(super) offline_partitions: u64,
 }
 
@@ -82,18 +78,15 @@ pub(super) struct Broker {
 pub(super) struct Connector {
     pub(super) name: String,
     pub(super) state: String,
-    #[serde(default)]
     database: String,
-    #[serde(default)]
     pub(super) slot_name: String,
     pub(super) lag_ms: Option<u64>,
     pub(super) lag_bytes: Option<u64>,
     pub(super) retained_bytes: Option<u64>,
     pub(super) prune_error: Option<String>,
-    /// `outbox` or `tables`; earlier releases do not send it.
-    capture: Option<String>,
+    /// `outbox` or `tables`.
+    capture: String,
     pub(super) published: u64,
-    #[serde(default)]
     pub(super) lacks_trace_context: bool,
     pub(super) last_error: Option<String>,
     pub(super) paused: Option<Pause>,
@@ -115,9 +108,8 @@ impl Connector {
     /// As [`is`](Self::is), but the process may know the database's server by another address.
     pub(super) fn may_be(&self, config: &ConnectorConfig) -> bool {
         let database = self.database.rsplit('/').next().unwrap_or_default();
-        let is_described = !self.slot_name.is_empty() && !database.is_empty();
         let is_same = self.slot_name == config.slot && config.postgres.to_string().ends_with(&format!("/{database}"));
-        self.captures_tables() == config.capture.is_enabled() && (is_same || !is_described)
+        self.captures_tables() == config.capture.is_enabled() && is_same
     }
 
     pub(super) fn shown_state(&self) -> String {
@@ -130,7 +122,7 @@ impl Connector {
     }
 
     pub(super) fn captures_tables(&self) -> bool {
-        self.capture.as_deref() == Some("tables")
+        self.capture == "tables"
     }
 }
 

@@ -136,7 +136,7 @@ pub(in crate::cli) fn stored_losses(directory: &Path) -> Vec<Problem> {
 /// Everything that `pillion status` reports. `look` is `None` if the cluster does not respond.
 pub(super) async fn all(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
     let mut problems = match look.and_then(|look| look.console.as_ref()) {
-        Some(console) => of_console(console),
+        Some(console) => console.problems.clone(),
         None => {
             let connectors = Vec::from_iter(configured.connectors.iter().map(|(_, config)| config));
             let report = Report::read(&configured.process, &connectors, &configured.subscriptions).await;
@@ -180,39 +180,6 @@ pub(super) fn write(out: &mut impl Write, problems: &[Problem]) -> io::Result<()
     Ok(())
 }
 
-fn of_console(console: &Overview) -> Vec<Problem> {
-    console.problems.clone().unwrap_or_else(|| of_earlier_release(console))
-}
-
-fn of_earlier_release(console: &Overview) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    for it in &console.connectors {
-        let subject = &Subject::named("connector", &it.name);
-        let waiting = it.last_error.as_ref().filter(|_| it.state != "standby");
-        let waiting = waiting.map(|error| codes::CONNECTOR_STALLED.of(subject, error).critical_if(false));
-        problems.extend(it.paused.as_ref().map(|pause| codes::CONNECTOR_FAILED.of(subject, &pause.reason)).or(waiting));
-        problems.extend(
-            it.suspended_since_ms
-                .map(|_| codes::CONNECTOR_PAUSED.of(subject, "it publishes nothing").critical_if(false)),
-        );
-        problems.extend(it.prune_error.as_ref().map(|error| codes::PRUNE_FAILING.of(subject, error)));
-    }
-    let mut add = |code: codes::Code, subject, texts: &[String], is_critical| {
-        problems.extend(texts.iter().map(|text| code.of(&subject, text).critical_if(is_critical)));
-    };
-    for (name, schedule) in console.schedules() {
-        add(codes::TIMERS_STALLED, Subject::named("connector", name), &schedule.problems, false);
-    }
-    for it in &console.subscriptions {
-        let code = if it.state == "delivering" { codes::EVENTS_FAILING } else { codes::SUBSCRIPTION_STALLED };
-        add(code, Subject::named("subscription", &it.name), &it.problems, it.state == "paused");
-    }
-    if let Some(backups) = &console.backups {
-        add(codes::BACKUP_FAILING, Subject::only("backup"), &backups.problems, false);
-    }
-    problems
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -225,7 +192,7 @@ mod tests {
         let mut overview = json!({ "version": "1", "connectors": [{ "name": "a", "state": "stopped", "published": 0, "paused": paused }] });
         let shown = |overview| {
             let mut out = Vec::new();
-            write(&mut out, &of_console(&serde_json::from_value(overview).unwrap())).unwrap();
+            write(&mut out, &&serde_json::from_value(overview).unwrap().problems.clone()).unwrap();
             String::from_utf8(out).unwrap()
         };
         let text = shown(overview.clone());

@@ -1,7 +1,7 @@
 //! The content of the file `sync-failed`: the offset at which the next start truncates a log.
 //!
 //! A failing disk may keep only a part of the file, and the first digits of an offset are a much smaller offset. So the number
-//! stands between a plus sign and a line end. Earlier releases read that too, and wrote the bare number.
+//! stands between a plus sign and a line end. Earlier releases wrote the bare number.
 
 pub(super) fn encode(durable_end: i64) -> String {
     format!("+{durable_end}\n")
@@ -30,8 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_releases_and_this_one_read_each_others_file() {
+    fn the_bare_number_of_earlier_releases_is_read() {
         assert_eq!(decode(b"1234"), Some(1234));
-        assert_eq!(encode(1234).trim().parse(), Ok(1234_i64));
     }
 }
