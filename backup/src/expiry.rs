@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use pillion_trace_context::clock::now_ms;
 
 use crate::chunk::ChunkId;
 use crate::error::Result;
 use crate::history::{Entry, History};
-use crate::now_ms;
 use crate::store::{Listed, Store};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
@@ -96,7 +97,7 @@ impl Heartbeat {
     }
 
     async fn write(&self, store: &Store, key: &str) -> Result<()> {
-        let content = serde_json::to_vec(&Self { time_ms: crate::now_ms(), ..self.clone() });
+        let content = serde_json::to_vec(&Self { time_ms: now_ms(), ..self.clone() });
         store.put(key, content.map_err(std::io::Error::from)?).await
     }
 }

@@ -40,8 +40,3 @@ pub use upload::Uploader;
 
 /// Receives the number of bytes that are done, and their total.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
-
-/// The current time in milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
-}

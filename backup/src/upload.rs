@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pillion_broker::backup::{Cut, CutLog, CutSegment};
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinSet, spawn_blocking};
 
@@ -67,7 +68,7 @@ impl Uploader {
     /// An uploader that knows no chunk yet.
     pub fn new(store: Store, history: String) -> Self {
         let (segments, audited) = (HashMap::new(), Instant::now());
-        let read_back = ChunkId::of(&crate::now_ms().to_be_bytes());
+        let read_back = ChunkId::of(&now_ms().to_be_bytes());
         Self {
             store,
             history,

@@ -5,7 +5,6 @@
 
 mod accounting;
 mod api;
-mod clock;
 mod config;
 mod coordinator;
 #[cfg(feature = "fuzzing")]

@@ -60,7 +60,7 @@ pub use handle::Connector;
 pub use postgres::log_url_warnings;
 #[doc(inline)]
 pub use postgres::pgoutput;
-pub use postgres::quoting::shell_word;
+pub use postgres::quoting::{shell_quoted, shell_word};
 pub use postgres::{
     ControlError, Lsn, ParseLsnError, PostgresUrl, PostgresUrlError, ReplicaSetRow, ReplicaSetTable,
     ReplicaSetTableError, ServerHistory, TableName, TableNameError,

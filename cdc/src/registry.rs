@@ -18,6 +18,7 @@ use crate::capture::avro::{RegistryOptions, RegistryServer};
 use crate::config::ConnectorConfig;
 use crate::handle::Connector;
 
+const ACCEPTED_TYPES: &str = "application/vnd.schemaregistry.v1+json, application/json";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response may repeat the schema, and a table can have 1,600 columns.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
@@ -134,11 +135,19 @@ impl Registry {
         let server = &self.servers[0];
         let action = if registers { "/versions" } else { "" };
         let target = format!("{}/subjects/{}{action}", server.url, utf8_percent_encode(subject, SUBJECT_ESCAPES));
-        let mut headers = vec![("accept", "application/vnd.schemaregistry.v1+json, application/json")];
-        headers.extend(server.credentials.iter().map(|credentials| ("authorization", credentials.header())));
         let body = serde_json::json!({ "schema": schema }).to_string();
-        let tls = self.tls.clone();
-        let sent = http_client::post_json_with(&target, &headers, body, tls, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX).await;
+        let sent = http_client::request(self.tls.clone(), REQUEST_TIMEOUT, RESPONSE_BYTES_MAX, |client| {
+            let request = client
+                .post(target)
+                .header("content-type", http_client::JSON)
+                .header("accept", ACCEPTED_TYPES)
+                .body(body);
+            server
+                .credentials
+                .iter()
+                .fold(request, |request, credentials| request.header("authorization", credentials.header()))
+        })
+        .await;
 
         let (url, subject) = (server.url.clone(), subject.to_owned());
         let response = match sent {
@@ -189,12 +198,14 @@ pub async fn fetch_schema(
     let (timeout, mut reason) = (timeout / servers.len().max(1) as u32, String::new());
     for server in servers {
         let url = format!("{}/schemas/ids/{id}", server.url);
-        let sent = match server.credentials.and_then(|credentials| credentials.pair()) {
-            Some((user, password)) => {
-                http_client::get_as(&url, (&user, &password), tls.clone(), timeout, bytes_max).await
-            }
-            None => http_client::get_with_tls(&url, tls.clone(), timeout, bytes_max).await,
-        };
+        let sent = http_client::request(tls.clone(), timeout, bytes_max, |client| {
+            let request = client.get(url).header("accept", ACCEPTED_TYPES);
+            server
+                .credentials
+                .iter()
+                .fold(request, |request, credentials| request.header("authorization", credentials.header()))
+        })
+        .await;
         reason = match sent.map(|response| (serde_json::from_slice(response.body()), response.status())) {
             Ok((Ok(Response { schema: Some(schema), .. }), _)) => return Ok(schema),
             Ok((_, status)) => describe(status.as_u16(), None),

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::watch;
 
 use crate::postgres::Lsn;
@@ -409,8 +409,4 @@ impl Status {
     pub fn clear_pause(&self) {
         self.set_resumed();
     }
-}
-
-fn now_ms() -> i64 {
-    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }

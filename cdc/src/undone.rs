@@ -7,10 +7,11 @@
 //! Entries name records by position. An event that is committed again under the same id is another record, and is delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use pillion_client::{AdminError, Client, ConsumedRecord, ErrorCode, Offset, ProducerConfig, ProducerRecord};
 use pillion_trace_context::causes;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
@@ -194,7 +195,7 @@ pub(crate) async fn write(client: &Client, rules: &TopicCreation, findings: Vec<
     }
 
     let producer = client.producer(ProducerConfig::default());
-    let time_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+    let time_ms = now_ms();
     for finding in findings {
         let entry = Entry { version: VERSION, id: Uuid::from_u128(rand::random()).to_string(), time_ms, finding };
         let record = ProducerRecord {

@@ -14,7 +14,8 @@ use crate::connection::{Connector, Pool};
 use crate::consumer::{Consumer, ConsumerConfig};
 use crate::coordinator::Coordinators;
 use crate::error::ClientError;
-use crate::group::{self, GroupConfig, GroupConsumer, GroupError, GroupProtocol, TopicPartition};
+use crate::group;
+use crate::group::{GroupConfig, GroupConsumer, GroupError, GroupProtocol};
 use crate::metadata::{Broker, Metadata, Refresher};
 use crate::producer::{Producer, ProducerConfig};
 use crate::security::SecurityConfig;
@@ -305,19 +306,6 @@ impl Client {
     /// As [`GroupConsumer::commit`].
     pub async fn commit_offsets(&self, group: &GroupMetadata, offsets: Vec<CommittedOffset>) -> Result<(), GroupError> {
         group::commit(&self.shared, group, &offsets, self.shared.config.request_timeout).await
-    }
-
-    /// What a group has committed of some partitions; those without an offset are left out. Waits for transactions
-    /// that may still commit others.
-    ///
-    /// # Errors
-    /// As [`GroupConsumer::committed`].
-    pub async fn committed_offsets(
-        &self,
-        group_id: &str,
-        partitions: &[TopicPartition],
-    ) -> Result<Vec<CommittedOffset>, GroupError> {
-        group::committed(&self.shared, group_id, partitions, self.shared.config.request_timeout).await
     }
 }
 

@@ -8,7 +8,7 @@ use hyper::Uri;
 use pillion_broker::MemoryBudget;
 use pillion_settings::masking::Secret;
 use pillion_settings::{
-    Description, Kind, Parser, Setting, Table, choice_in_any_case, exact_boolean, field, number, password, text,
+    Description, Form, Kind, Parser, Setting, Table, choice_in_any_case, exact_boolean, field, number, password, text,
 };
 use pillion_tls::{KeyStore, ReloadingServerConfig, ServerSettings, Source, TlsError};
 use pillion_trace_context::redact;
@@ -192,12 +192,13 @@ impl ConsoleConfig {
 }
 
 fn path(expected: &str) -> Parser<Option<PathBuf>> {
-    text(expected).verbatim().map(PathBuf::from).or_none("")
+    text(expected).form(Form::Path).verbatim().map(PathBuf::from).or_none("")
 }
 
 fn hosts() -> Parser<AllowedHosts> {
     let expected = "host names separated by commas; *.example.com matches subdomains, and * every name";
     Parser::new(Kind::Text, expected, AllowedHosts::parse)
+        .form(Form::List(','))
         .reporting("host names without scheme or port, separated by commas, such as pillion,*.example.com")
 }
 
@@ -212,8 +213,7 @@ fn base_address() -> Parser<String> {
 }
 
 fn is_address(value: &str) -> bool {
-    let is_named = |(host, port): (&str, &str)| !host.is_empty() && !host.contains(':') && port.parse::<u16>().is_ok();
-    value.parse::<SocketAddr>().is_ok() || value.rsplit_once(':').is_some_and(is_named)
+    pillion_settings::address::valid_port(value).is_some()
 }
 
 /// Nothing but a web page: the page makes a link of it.

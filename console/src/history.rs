@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use pillion_broker::{BrokerObserver, GroupSnapshot, SnapshotLimits};
 use pillion_cdc::SourceName;
+use pillion_trace_context::clock::now_ms;
 use serde::{Serialize, Serializer};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -157,11 +158,6 @@ impl History {
         }
         samples.push_back(sample);
     }
-}
-
-/// Milliseconds since the Unix epoch.
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
 fn take(watched: &Watched, group_bytes: usize) -> Sample {

@@ -23,7 +23,8 @@ impl AllowedHosts {
         if address.ip().is_loopback() {
             return Self::Loopback;
         }
-        let host = configured.and_then(|address| address.rsplit_once(':')).map(|(host, _)| normalize(host));
+        let host =
+            configured.and_then(|address| pillion_settings::address::split(address)).map(|(host, _)| normalize(host));
         Self::Listed(Vec::from_iter(host.filter(|host| !host.is_empty() && !host.starts_with('*'))))
     }
 
@@ -38,14 +39,11 @@ impl AllowedHosts {
 
     /// Whether a `Host` header is accepted.
     pub(crate) fn allows(&self, host: &str) -> bool {
-        let name = normalize(match host.rsplit_once(':') {
-            Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-            _ => host,
-        });
+        let name = normalize(pillion_settings::address::host(host));
         let matches =
             |listed: &String| listed.strip_prefix('*').map_or(*listed == name, |domain| name.ends_with(domain));
         match self {
-            Self::Loopback => ["localhost", "127.0.0.1", "[::1]"].contains(&name.as_str()),
+            Self::Loopback => ["localhost", "127.0.0.1", "::1"].contains(&name.as_str()),
             Self::Listed(names) => name == "localhost" || is_ip(&name) || names.iter().any(matches),
             Self::Any => true,
         }
@@ -57,5 +55,5 @@ fn normalize(name: &str) -> String {
 }
 
 fn is_ip(name: &str) -> bool {
-    name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name).parse::<IpAddr>().is_ok()
+    name.parse::<IpAddr>().is_ok()
 }

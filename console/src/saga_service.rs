@@ -208,9 +208,12 @@ impl SagaService {
     async fn exchange(&self, path: &str) -> Result<bytes::Bytes, SagaServiceError> {
         // An unsampled parent keeps the page's polling out of the service's traces.
         let parent = Extraction::Denied { baggage: None }.into_context().map(|context| context.traceparent.to_string());
-        let header = parent.as_deref().map(|parent| (TRACEPARENT, parent));
         let (address, url, bytes_max) = (format!("{}{path}", self.address), self.url.clone(), self.bytes_max);
-        match http_client::get(&address, header.as_slice(), PATIENCE, bytes_max).await {
+        let sent = http_client::request(None, PATIENCE, bytes_max, |client| {
+            let request = client.get(address).header("accept", http_client::JSON);
+            parent.into_iter().fold(request, |request, parent| request.header(TRACEPARENT, parent))
+        });
+        match sent.await {
             Ok(response) if response.status() == StatusCode::OK => Ok(response.into_body()),
             Ok(response) => Err(SagaServiceError::Status { url, status: response.status() }),
             Err(error) => Err(match error.kind() {

@@ -245,7 +245,7 @@ pub(crate) fn failure_message(error: &anyhow::Error) -> String {
         }
     }
     let message = format!("pillion: {}{}", causes.join(": "), fixes.concat());
-    text::escaped_lines(&text::without_library_terms(&commands::with_files(&message)))
+    text::escaped_lines(&commands::with_files(&message))
 }
 
 #[cfg(test)]

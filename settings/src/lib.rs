@@ -1,9 +1,10 @@
-//! Unstable and internal to pillion: the declaration of settings, and the masking of secrets.
+//! The declaration of settings, the form of addresses, and the masking of secrets.
 //!
 //! A [`Setting`] is one row of a [`Table`]. It has a name, a [`Parser`] with the range and the secrecy, a default, the
 //! field that stores the value, and a description. Constructors, `set` methods, DescribeConfigs, `pillion config`,
 //! docs/configuration.md and [`masking`] all read that row.
 
+pub mod address;
 pub mod masking;
 mod parser;
 
@@ -50,6 +51,23 @@ impl Kind {
     }
 }
 
+/// The way in which a value is written, where that matters before it is parsed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// One value.
+    Single,
+    /// One of several words.
+    Choice,
+    /// The path of a file or a directory.
+    Path,
+    /// Entries with this separator between them.
+    List(char),
+    /// Regular expressions for names, with commas between them. A wrong entry matches nothing, and causes no error.
+    Patterns,
+    /// A program and its arguments.
+    Command,
+}
+
 /// The time at which a changed value takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
@@ -70,6 +88,8 @@ pub struct Description {
     pub name: &'static str,
     /// The type of its values.
     pub kind: Kind,
+    /// The way in which they are written.
+    pub form: Form,
     /// The valid values, in words.
     pub expected: String,
     /// The range of a number.

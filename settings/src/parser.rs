@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Change, Description, Kind, Show};
+use crate::{Change, Description, Form, Kind, Show};
 
 type Parse<T> = Box<dyn Fn(&str) -> Option<T> + Send + Sync>;
 
@@ -22,6 +22,7 @@ fn describe(kind: Kind, expected: &str) -> Description {
     Description {
         name: "",
         kind,
+        form: if kind == Kind::List { Form::List(',') } else { Form::Single },
         expected: expected.to_owned(),
         range: None,
         default: "",
@@ -49,6 +50,12 @@ impl<T: 'static> Parser<T> {
     /// Replaces the type that the manual and DescribeConfigs report.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.description.kind = kind;
+        if kind == Kind::List { self.form(Form::List(',')) } else { self }
+    }
+
+    /// Declares how the values are written. A [`Kind::List`] has commas unless this replaces them.
+    pub fn form(mut self, form: Form) -> Self {
+        self.description.form = form;
         self
     }
 
@@ -183,7 +190,10 @@ fn one_of<T: Copy + PartialEq + Send + Sync + 'static>(
 fn word_index(words: Vec<&'static str>, is_equal: fn(&str, &str) -> bool) -> Parser<usize> {
     let (shown, last) = (words.clone(), words.len() - 1);
     Parser {
-        description: describe(Kind::Text, &format!("{} or {}", words[..last].join(", "), words[last])),
+        description: Description {
+            form: Form::Choice,
+            ..describe(Kind::Text, &format!("{} or {}", words[..last].join(", "), words[last]))
+        },
         parse: Box::new(move |text| words.iter().position(|word| is_equal(word, text))),
         show: Arc::new(move |index| Some(shown[*index].to_owned())),
     }

@@ -1,6 +1,5 @@
 //! The subject and the validity period of an X.509 certificate.
 
-use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
@@ -93,11 +92,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     if let Some((keyword, value)) = keyword.zip(text(attribute.attr_value())) {
         return Some(format!("{keyword}={}", escape(&value)));
     }
-    let mut encoded = format!("{}=#", keyword.unwrap_or(&oid));
-    for byte in attribute.attr_value().to_der_vec().ok()? {
-        write!(encoded, "{byte:02x}").ok()?;
-    }
-    Some(encoded)
+    Some(format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(attribute.attr_value().to_der_vec().ok()?)))
 }
 
 /// Decodes a string value. Invalid text is not repaired, so that two different names never become equal.

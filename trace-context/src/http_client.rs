@@ -8,103 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
-use http::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::causes;
 use crate::tls_failure::TlsFailure;
 
-const JSON: &str = "application/json";
-
-/// Sends a GET request for JSON to an `http://` URL. Any status is a valid response.
-///
-/// # Errors
-/// The kind is `TimedOut` after `timeout`, `FileTooLarge` for a body over `body_bytes_max`, `UnexpectedEof` for an
-/// incomplete body, and otherwise that of the socket error, if any. The message does not contain the URL.
-pub async fn get(
-    url: &str,
-    headers: &[(&str, &str)],
-    timeout: Duration,
-    body_bytes_max: usize,
-) -> io::Result<Response<Bytes>> {
-    let request = client(None)?.get(url).header(ACCEPT, JSON);
-    send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)), timeout, body_bytes_max)
-        .await
-}
-
-/// Sends a GET request for JSON. An `https://` URL needs `tls`.
-///
-/// # Errors
-/// The same as [`get`].
-pub async fn get_with_tls(
-    url: &str,
-    tls: Option<ClientConfig>,
-    timeout: Duration,
-    body_bytes_max: usize,
-) -> io::Result<Response<Bytes>> {
-    send(client(tls)?.get(url).header(ACCEPT, JSON), timeout, body_bytes_max).await
-}
-
-/// As [`get_with_tls`], with HTTP Basic authentication.
-///
-/// # Errors
-/// The same as [`get`].
-pub async fn get_as(
-    url: &str,
-    (username, password): (&str, &str),
-    tls: Option<ClientConfig>,
-    timeout: Duration,
-    body_bytes_max: usize,
-) -> io::Result<Response<Bytes>> {
-    send(client(tls)?.get(url).basic_auth(username, Some(password)).header(ACCEPT, JSON), timeout, body_bytes_max).await
-}
-
-/// Sends a POST request with a JSON body to an `http://` URL.
-///
-/// # Errors
-/// The same as [`get`].
-pub async fn post_json(url: &str, body: &str, timeout: Duration, body_bytes_max: usize) -> io::Result<Response<Bytes>> {
-    send(client(None)?.post(url).header(CONTENT_TYPE, JSON).body(body.to_owned()), timeout, body_bytes_max).await
-}
-
-/// As [`post_json`], with further headers. An `https://` URL needs `tls`.
-///
-/// # Errors
-/// The same as [`get`].
-pub async fn post_json_with(
-    url: &str,
-    headers: &[(&str, &str)],
-    body: String,
-    tls: Option<ClientConfig>,
-    timeout: Duration,
-    body_bytes_max: usize,
-) -> io::Result<Response<Bytes>> {
-    let request = client(tls)?.post(url).header(CONTENT_TYPE, JSON).body(body);
-    send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)), timeout, body_bytes_max)
-        .await
-}
-
-/// Sends a POST request with a form body and HTTP Basic authentication. An `https://` URL needs `tls`.
-///
-/// # Errors
-/// The same as [`get`].
-pub async fn post_form(
-    url: &str,
-    (username, password): (&str, &str),
-    fields: &[(&str, &str)],
-    tls: Option<ClientConfig>,
-    timeout: Duration,
-    body_bytes_max: usize,
-) -> io::Result<Response<Bytes>> {
-    const ESCAPED: &percent_encoding::AsciiSet =
-        &percent_encoding::NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.');
-    let encode = |text| percent_encoding::utf8_percent_encode(text, ESCAPED);
-    let body: Vec<_> = fields.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
-    let request = client(tls)?.post(url).basic_auth(username, Some(password)).header(ACCEPT, JSON);
-    let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(body.join("&"));
-    send(request, timeout, body_bytes_max).await
-}
+/// The media type of JSON.
+pub const JSON: &str = "application/json";
 
 /// The system's CA certificates, without those that cannot be parsed. This reads files.
 #[must_use]
@@ -112,6 +23,21 @@ pub fn system_roots() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     roots
+}
+
+/// Sends the request that `build` describes on a connection of its own. An `https://` URL needs `tls`.
+///
+/// # Errors
+/// The kind is `TimedOut` after `timeout`, `FileTooLarge` for a body over `body_bytes_max`, `UnexpectedEof` for an
+/// incomplete body, and otherwise that of the socket error, if any. The message does not contain the URL. Any status is a
+/// valid response.
+pub async fn request(
+    tls: Option<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+    build: impl FnOnce(Client) -> RequestBuilder,
+) -> io::Result<Response<Bytes>> {
+    send(build(client(tls)?), timeout, body_bytes_max).await
 }
 
 /// Creates a client that reuses its connections. Without `tls` it trusts no certificate.
@@ -135,7 +61,7 @@ pub(crate) fn client(tls: Option<ClientConfig>) -> io::Result<Client> {
         .map_err(root_cause)
 }
 
-/// Sends a request and reads the whole response. The errors are those of [`get`].
+/// Sends a request and reads the whole response. The errors are those of [`request`].
 pub(crate) async fn send(
     request: RequestBuilder,
     timeout: Duration,

@@ -6,6 +6,7 @@
 //! - [`conventions`]: every span, attribute and metric name, in one place.
 //! - [`redact`]: removes credentials from URLs before they are shown.
 //! - [`causes`]: an error and its sources as one line.
+//! - [`clock`]: the time of day.
 //! - [`http_client`]: HTTP requests with limits on time and size.
 //! - [`telemetry`]: logs on standard error and spans by OTLP, as the `OTEL_*` environment asks.
 //!
@@ -15,6 +16,7 @@
 
 mod b3;
 pub mod causes;
+pub mod clock;
 pub mod conventions;
 mod extraction;
 pub mod http_client;

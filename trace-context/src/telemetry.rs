@@ -126,11 +126,6 @@ impl Drop for TelemetryGuard {
 }
 
 impl TelemetryGuard {
-    /// Spans delivered and dropped so far; zeros where nothing is exported.
-    pub fn span_counts(&self) -> ExportCounts {
-        self.pipeline.as_ref().map(SpanPipeline::counts).unwrap_or_default()
-    }
-
     /// Where spans go, or `None` where nothing is exported.
     pub fn endpoint(&self) -> Option<&str> {
         self.pipeline.as_ref().map(SpanPipeline::endpoint)

@@ -11,7 +11,7 @@ use std::fmt;
 
 use pillion_settings::masking::{KAFKA_HIDDEN as HIDDEN, urls};
 
-use super::{BrokerConfig, ConfigError, SettingDescription, described};
+use super::{BrokerConfig, ConfigError};
 use keys::Lookup;
 pub use keys::security_settings;
 pub(crate) use keys::{PROTOCOL_MAP, SecurityKey};
@@ -232,12 +232,6 @@ impl BrokerConfig {
         }
     }
 
-    /// The TLS and SASL settings, without prefixes. They are not part of [`BrokerConfig::described`].
-    #[must_use]
-    pub fn described_security() -> Vec<SettingDescription> {
-        security_settings().map(described).collect()
-    }
-
     /// The TLS and SASL settings that were set, by their full keys. Secrets are shown as `[hidden]`.
     #[must_use]
     pub fn security_settings(&self) -> Vec<(String, String)> {
@@ -245,11 +239,6 @@ impl BrokerConfig {
             .given()
             .map(|(key, _, value)| (key.to_owned(), value.unwrap_or(HIDDEN).to_owned()))
             .collect()
-    }
-
-    /// Removes `listener.security.protocol.map` and every setting with a listener's prefix.
-    pub fn clear_listener_security(&mut self) {
-        self.authentication.values.retain(|key, _| key != PROTOCOL_MAP && !key.starts_with(LISTENER_PREFIX));
     }
 
     /// The protocol of a listener: its entry in `listener.security.protocol.map`, or else the protocol of that name.

@@ -1,6 +1,6 @@
 //! The settings of the authorizer and of client quotas.
 
-use pillion_settings::{Kind, Parser, Table, boolean, choice, field, number};
+use pillion_settings::{Form, Kind, Parser, Table, boolean, choice, field, number};
 
 use super::rows::INT_MAX;
 use super::{BrokerConfig, Setting};
@@ -49,7 +49,7 @@ fn principals() -> Parser<Vec<String>> {
 pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| vec![
     Setting::new("authorizer.class.name", authorizer(), "", field!(authorization.authorizer),
         "the authorizer that enforces ACLs; without one, every client is allowed every operation"),
-    Setting::new("super.users", principals(), "", field!(authorization.super_users),
+    Setting::new("super.users", principals().form(Form::List(';')), "", field!(authorization.super_users),
         "the principals that are allowed every operation, regardless of ACLs"),
     Setting::new("allow.everyone.if.no.acl.found", boolean(), "false", field!(authorization.allow_if_no_acl),
         "whether a resource that no ACL matches is open to everyone instead of only to super users"),

@@ -89,7 +89,7 @@ fn is_address(text: &str) -> bool {
 }
 
 fn is_listener(text: &str) -> bool {
-    text.rsplit_once(':').is_some_and(|(host, port)| is_address(host) && port.parse::<u16>().is_ok())
+    pillion_settings::address::split(text).is_some_and(|(host, _)| is_address(host))
 }
 
 fn is_name(text: &str) -> bool {

@@ -168,7 +168,7 @@ enum Text<'a> {
 fn text(bytes: &[u8]) -> Text<'_> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Text::Utf8(text),
-        Err(_) => Text::Other { hex: bytes.iter().map(|byte| format!("{byte:02x}")).collect() },
+        Err(_) => Text::Other { hex: hex::encode(bytes) },
     }
 }
 

@@ -11,7 +11,7 @@ use super::leadership::Leadership;
 use super::recovery::Recovery;
 use super::register::Urgency;
 use super::row::{NodeId, Saved};
-use super::status::{ArbiterState, Condition, Leading, Role, Status, View};
+use super::status::{ArbiterState, Condition, Role, Status, View};
 
 const HEARTBEATS_PER_TIMEOUT: u64 = 6;
 const READS_PER_TIMEOUT: u64 = 3;

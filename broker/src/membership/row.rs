@@ -258,7 +258,7 @@ pub(crate) struct Secret(String);
 
 impl Secret {
     pub(crate) fn new(random: [u8; 32]) -> Self {
-        Self(random.iter().map(|byte| format!("{byte:02x}")).collect())
+        Self(hex::encode(random))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {

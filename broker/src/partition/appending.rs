@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::MutexGuard;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::BatchHeader;
 
 use super::waiters::Ready;
 use super::{AppendError, Partition, SLOW_FOR, SLOW_WRITE, State};
-use crate::clock::now_ms;
 use crate::config::Durability;
 use crate::storage::log::{Appended, Verdict};
 

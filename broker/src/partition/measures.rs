@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use pillion_trace_context::clock::now_ms;
+
 use super::{Partition, State};
-use crate::clock::now_ms;
 use crate::metrics::TopicSnapshot;
 use crate::storage::log::ReadFrom;
 

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use lru::LruCache;
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::BatchHeader;
 
 use super::{AppendError, Partition, State};
-use crate::clock::now_ms;
 use crate::config::{BrokerConfig, MemoryBudget, MemoryPool};
 use crate::storage::log::LogUsage;
 

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use pillion_trace_context::clock::now_ms;
+
 use super::waiters::Ready;
 use super::{AppendError, Partition};
-use crate::clock::now_ms;
 use crate::config::Durability;
 use crate::partition::sync::SyncJob;
 

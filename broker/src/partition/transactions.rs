@@ -7,12 +7,12 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{BatchHeader, EndTransactionMarker, control_batch};
 
 use super::appending::Hurry;
 use super::waiters::Ready;
 use super::{AppendError, Partition, State};
-use crate::clock::now_ms;
 use crate::storage::log::{Appended, ProducerSnapshotEntry};
 use crate::storage::losses::{self, Subject};
 

@@ -162,7 +162,7 @@ pub(super) async fn connect(
     let mut stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
         Some(tls) => {
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+            let host = pillion_settings::address::host(address);
             let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other).map_err(PeerError::Tls)?;
             let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(tls_error)?;
             transcript.bind(stream.get_ref().1)?;

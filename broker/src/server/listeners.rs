@@ -75,7 +75,7 @@ impl Listeners {
 
     pub(super) fn first_advertised_address(&self) -> String {
         let Listener { advertised_host: host, advertised_port: port, .. } = &*self.bound[0].bound.listener;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        pillion_settings::address::join(host, port)
     }
 
     /// Closes the connections that wait to be accepted, so that their clients try another broker.

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::clock::now_ms;
-use crate::partition::Signal;
-use crate::partition::{Partition, Reserve};
+use pillion_trace_context::clock::now_ms;
+
+use crate::partition::{Partition, Reserve, Signal};
 use crate::state::BrokerState;
 
 /// How often `flush.ms` is looked after, while any topic has it.

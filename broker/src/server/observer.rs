@@ -15,7 +15,6 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use crate::api::dispatch::APIS;
-use crate::clock::now_ms;
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::coordinator::groups::description::{GroupType, ListedGroup};
 use crate::coordinator::transactions::shard::Listed;
@@ -26,6 +25,7 @@ use crate::state::BrokerState;
 use crate::storage::disk::Disk;
 use observed::Earlier;
 pub(crate) use observed::Observed;
+use pillion_trace_context::clock::now_ms;
 pub use share_groups::ShareSnapshot;
 use visibility::Visibility;
 

@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 
 use super::error::{StartError, StopError};
 use crate::api::dispatch::APIS;
-use crate::clock::now_ms;
 use crate::config::topic::{TopicConfig, TopicConfigError};
 use crate::config::{BrokerConfig, SettingsInForce, Volume};
 use crate::metadata::catalogue::{Catalogue, CatalogueError, CatalogueRole, TopicRecord};

@@ -81,7 +81,7 @@ fn appended(mode: &str, contexts: &[Option<&str>]) -> Vec<Span> {
 }
 
 fn hex(id: &[u8]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(id)
 }
 
 fn trace_id(traceparent: &str) -> &str {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use pillion_trace_context::clock::now_ms;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -182,8 +183,7 @@ impl BrokerState {
             prunable.iter().for_each(|(partition, _)| partition.end_plan(written.is_ok()));
             drop(held);
             written?;
-            let remove =
-                |(partition, _): &(Arc<Partition>, i64)| partition.remove_segments(crate::clock::now_ms()).map(drop);
+            let remove = |(partition, _): &(Arc<Partition>, i64)| partition.remove_segments(now_ms()).map(drop);
             prunable.iter().try_for_each(remove).map_err(TopicChangeError::from)
         };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(prune).await {

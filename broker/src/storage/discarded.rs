@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 
 use super::disk::{Disk, DiskFile};
 use super::names::name_with;
-use crate::clock::now_ms;
 
 const DIRECTORY: &str = "pillion-discarded";
 const BYTES_MAX: u64 = 1 << 30;

@@ -12,11 +12,11 @@ use std::io;
 use std::path::Path;
 
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Disk, Entry, RealDisk};
 use super::names::REPLICA_SET;
-use crate::clock::now_ms;
 
 /// The prefix of the groups to which subscriptions commit without joining them.
 pub(crate) const SUBSCRIPTION: &str = "pillion-subscription-";

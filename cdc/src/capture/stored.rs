@@ -164,7 +164,7 @@ impl Layout {
             return serde_json::to_string(&fields).unwrap_or_default();
         }
         let Some(values) = self.key_values(key) else {
-            return key.iter().map(|byte| format!("{byte:02x}")).collect();
+            return hex::encode(key);
         };
         let value = |index| {
             values.iter().find(|(other, _)| *other == index).map(|(_, value)| value.clone()).ok_or(MismatchError)

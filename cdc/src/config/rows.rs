@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pillion_settings::Kind::{Int, List, Long, Text};
-use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
+use pillion_settings::{Description, Form, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 
 use super::{
     ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, debezium, kafka, recovery,
@@ -29,7 +29,7 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
         "pillion", field!(slot), "the name of the replication slot; default with capture=tables: pillion_tables"),
     Row::new("publication.name", identifier("1 to 63 bytes").verbatim(), "pillion_outbox", field!(publication),
         "the name of the publication that contains the tables; default with capture=tables: pillion_tables"),
-    Row::custom("table.include.list", text("comma-separated [schema.]table names or regular expressions").kind(List).verbatim(),
+    Row::custom("table.include.list", text("comma-separated [schema.]table names or regular expressions").kind(List).verbatim().form(Form::Patterns),
         "public.outbox", |config, _, list| tables::parse_list(&list).map(|tables| config.tables = tables),
         "the outbox tables, or the captured tables, which have no default"),
     Row::new("message.prefix", text("text, or none").verbatim(), "outbox", field!(message_prefix),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use pillion_settings::Form;
 use regex_lite::Regex;
 use thiserror::Error;
 
@@ -97,6 +98,15 @@ impl TopicCreation {
     #[must_use]
     pub fn is_key(key: &str) -> bool {
         key == "topic.creation.groups" || split(key).is_some()
+    }
+
+    /// The way in which the value of one of these keys is written.
+    pub fn form_of(key: &str) -> Form {
+        match key.rsplit('.').next() {
+            Some("include" | "exclude") => Form::Patterns,
+            _ if key.ends_with(".cleanup.policy") => Form::List(','),
+            _ => Form::Single,
+        }
     }
 
     /// Sets one rule by its dotted name.

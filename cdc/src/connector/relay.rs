@@ -195,12 +195,12 @@ impl Drop for RelaySpan {
 
 /// The cluster by the server it is found through: which of its brokers leads a partition is the client's affair.
 pub(super) fn cluster(bootstrap_servers: &[String]) -> Vec<KeyValue> {
-    let Some((host, port)) = bootstrap_servers.first().and_then(|server| server.rsplit_once(':')) else {
+    let Some((host, port)) = bootstrap_servers.first().and_then(|server| pillion_settings::address::split(server))
+    else {
         return Vec::new();
     };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
     let mut attributes = vec![KeyValue::new(conventions::SERVER_ADDRESS, Arc::<str>::from(host))];
-    attributes.extend(port.parse().ok().map(|port: i64| KeyValue::new(conventions::SERVER_PORT, port)));
+    attributes.push(KeyValue::new(conventions::SERVER_PORT, i64::from(port)));
     attributes
 }
 

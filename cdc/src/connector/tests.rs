@@ -89,7 +89,7 @@ fn start(
     cluster.verdicts.lock().extend(verdicts);
     let cancelled = CancellationToken::new();
     let task = spawn(config.clone(), source, cluster.clone(), cancelled.clone());
-    Running { task, cancelled, record, cluster, config }
+    Running { task, cancelled, record, cluster, connector: config }
 }
 
 impl Running {

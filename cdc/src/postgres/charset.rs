@@ -61,7 +61,7 @@ impl Charset {
         let rows = ask(client, CHARACTERS).await?;
         let character = |pair: &str| {
             let (code, text) = pair.split_once('=')?;
-            Some((u32::from_str_radix(code, 16).ok()?, String::from_utf8(from_hex(text.as_bytes())?).ok()?.into()))
+            Some((u32::from_str_radix(code, 16).ok()?, String::from_utf8(hex::decode(text).ok()?).ok()?.into()))
         };
         let pairs = rows.first().and_then(|row| row.get(0)).unwrap_or_default().split(' ');
         Ok(Charset::Mapped(pairs.filter_map(character).collect()))
@@ -135,9 +135,4 @@ impl Charset {
             *content = text.into();
         }
     }
-}
-
-/// The bytes of hexadecimal `digits`.
-pub(crate) fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
-    digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
 }

@@ -102,8 +102,13 @@ pub fn shell_word(name: &str) -> Option<String> {
     if name.is_empty() || name.starts_with('-') || name.contains(|it: char| it.is_control() || "`\\".contains(it)) {
         return None;
     }
-    let is_plain = name.chars().all(|it| it.is_ascii_alphanumeric() || "/._-:".contains(it));
-    Some(if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) })
+    Some(shell_quoted(name))
+}
+
+/// Any text as one word of a POSIX shell.
+pub fn shell_quoted(text: &str) -> String {
+    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-:".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@
 //! passes the gap, and it follows the connector to another process or member.
 
 use std::ops::Range;
-use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 use pillion_client::Header;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 pub(super) const HEADER: &str = "accepted-gap";
@@ -114,7 +114,7 @@ impl SharedGap {
 
     /// As [`accept`](Self::accept), for a gap that skips the rows written from `since_ms` until now.
     pub(super) fn accept_since(&self, cause: GapCause, since_ms: Option<i64>) {
-        let time_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let time_ms = now_ms();
         let mut state = self.0.lock();
         let gap =
             state.gap.get_or_insert(Gap { id: String::new(), time_ms, causes: Vec::new(), skipped_ms: Vec::new() });

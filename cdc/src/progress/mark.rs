@@ -8,6 +8,7 @@
 
 use parking_lot::Mutex;
 use pillion_client::Header;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::publication_times::PublicationTimes;
@@ -167,8 +168,4 @@ pub(crate) fn letter_position<'a>(header: impl Fn(&str) -> Option<&'a [u8]>) -> 
     let text = |name| str::from_utf8(header(name)?).ok();
     let lsn: crate::postgres::Lsn = text("pillion.dead-letter.lsn")?.parse().ok()?;
     Some((lsn.as_u64(), text("pillion.dead-letter.ordinal")?.parse().ok()?))
-}
-
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }

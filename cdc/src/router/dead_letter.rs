@@ -272,12 +272,7 @@ fn shown(bytes: &[u8]) -> Cow<'_, str> {
 /// As Postgres prints bytea; no more than can be shown.
 fn hexadecimal(bytes: &[u8]) -> Cow<'_, str> {
     let bytes = &bytes[..bytes.len().min(DEAD_LETTER_VALUE_BYTES_MAX)];
-    let mut text = String::with_capacity(2 + 2 * bytes.len());
-    text.push_str("\\x");
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text.into()
+    format!("\\x{}", hex::encode(bytes)).into()
 }
 
 fn cut(text: &str, bytes_max: usize) -> &str {

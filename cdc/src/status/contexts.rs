@@ -2,7 +2,9 @@
 
 use std::fmt::Display;
 
-use super::{Status, now_ms};
+use pillion_trace_context::clock::now_ms;
+
+use super::Status;
 
 /// The contexts that were ignored in whole or in part since the process started.
 #[derive(Debug, Clone, Default)]

@@ -6,8 +6,9 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 
-use super::{Status, now_ms};
+use super::Status;
 use crate::postgres::Lsn;
 
 const SAMPLES_MAX: usize = 256;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Status, now_ms};
+use pillion_trace_context::clock::now_ms;
+
+use super::Status;
 
 const TOPICS_MAX: usize = 20;
 

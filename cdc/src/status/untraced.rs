@@ -1,8 +1,9 @@
 //! Notices that a service writes its events without a trace context.
 
+use pillion_trace_context::clock::now_ms;
 use pillion_trace_context::{Propagators, telemetry};
 
-use super::{Status, now_ms};
+use super::Status;
 
 /// The time for which an event counts as recent.
 const RECENT_MS: i64 = 3_600_000;

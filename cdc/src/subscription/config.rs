@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pillion_client::SecurityConfig;
 use pillion_settings::Kind::{List, Text};
-use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
+use pillion_settings::{Description, Form, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 use regex_lite::Regex;
 
 use super::senders::Senders;
@@ -59,7 +59,7 @@ type Row = Setting<SubscriptionConfig>;
 #[rustfmt::skip]
 static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
     Row::new("topics", topics(), "", field!(topics), "the topics to deliver; a missing one is waited for"),
-    Row::new("topics.pattern", pattern().optional(), "", field!(pattern),
+    Row::new("topics.pattern", pattern().optional().form(Form::Patterns), "", field!(pattern),
         "the patterns for the whole names of further topics; they match no name that starts with two underscores"),
     Row::new("table", table(), "public.received_events", field!(table),
         "the table that receives the events; its name is the prefix of the other tables and of the functions"),

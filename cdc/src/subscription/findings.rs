@@ -6,9 +6,9 @@
 //! An undone event that is removed before it took effect is also forgotten, so that it is delivered if it is sent again.
 
 use std::collections::BTreeSet;
-use std::time::UNIX_EPOCH;
 
 use pillion_client::{Client, ConsumedRecord};
+use pillion_trace_context::clock::now_ms;
 
 use super::batch::{Batch, record_bytes};
 use super::database::Database;
@@ -139,7 +139,7 @@ async fn remove(
         for record in polled.iter().filter(|it| records.contains(it) && record_bytes(it) <= config.record_bytes_max) {
             batch.push(record, config, None);
         }
-        let age_ms = UNIX_EPOCH.elapsed().map_or(0, |now| now.as_millis() as i64) - listed_ms;
+        let age_ms = now_ms() - listed_ms;
         let counts = database.call(&removal(database, age_ms), &batch.columns()).await?;
         let count = |index| counts.try_get::<_, i64>(index).map_err(crate::postgres::ControlError::from);
         (removed, busy) = (removed + count(0)?, busy + count(1)?);

@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use pillion_settings::address::host;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
@@ -84,10 +85,4 @@ impl Transport {
         let interest = if writing { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         self.stream.ready(interest).await.map(drop)
     }
-}
-
-/// The host of `host:port`, an IPv6 one without its brackets.
-fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::FetchRequest;
 use tokio::sync::oneshot;
@@ -170,8 +171,7 @@ impl Consumer {
                 let end = if is_empty { 0 } else { answer.last_stable_offset };
                 self.assigned[index].backlog =
                     Some(Backlog { requested_at: fetch.requested_at, end, dropped_ms: None });
-                answer.fetched.plausible_ms =
-                    (UNIX_EPOCH.elapsed().unwrap_or_default() + CLOCK_SKEW_MAX).as_millis() as i64;
+                answer.fetched.plausible_ms = now_ms() + CLOCK_SKEW_MAX.as_millis() as i64;
             }
             match self.assigned[index].take_in(answer) {
                 Reaction::Taken => {}

@@ -94,7 +94,7 @@ fn read_broker(broker: &MetadataResponseBroker) -> Broker {
 
 /// `host:port`, an IPv6 host in brackets.
 pub(crate) fn broker_address(host: &str, port: i32) -> Arc<str> {
-    if host.contains(':') { format!("[{host}]:{port}").into() } else { format!("{host}:{port}").into() }
+    pillion_settings::address::join(host, port).into()
 }
 
 fn read_topic(name: Arc<str>, answered: MetadataResponseTopic, known: Option<&Arc<Topic>>) -> Topic {

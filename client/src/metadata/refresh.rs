@@ -214,10 +214,7 @@ fn request(topics: Vec<String>, create: bool) -> MetadataRequest {
 /// Checks that a bootstrap server is `host:port`.
 fn check_address(server: &str) -> Result<Arc<str>, ClientError> {
     let server = server.trim();
-    let valid = server.rsplit_once(':').is_some_and(|(host, port)| {
-        let bracketed = host.starts_with('[') && host.ends_with(']');
-        !host.is_empty() && (bracketed || !host.contains(':')) && port.parse::<u16>().is_ok_and(|port| port != 0)
-    });
+    let valid = pillion_settings::address::valid_port(server).is_some_and(|port| port != 0);
     if valid { Ok(server.into()) } else { Err(ClientError::InvalidBootstrapServer { server: server.to_owned() }) }
 }
 

@@ -31,7 +31,7 @@ mod transactions;
 mod verdict;
 
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use pillion_wire::records::{BatchBuilder, Record};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -51,6 +51,7 @@ pub(crate) use transactions::{Sequel, Unenlisted};
 
 use accumulator::Accumulator;
 use batch::Pending;
+use pillion_trace_context::clock::now_ms;
 use plan::Settings;
 use request_size::RequestSize;
 
@@ -233,9 +234,4 @@ fn parts(record: ProducerRecord) -> (Arc<str>, Option<i32>, Record) {
     let ProducerRecord { topic, partition, key, value, headers, timestamp_ms } = record;
     let timestamp = timestamp_ms.unwrap_or_else(now_ms);
     (topic, partition, Record { offset: 0, timestamp, key, value, headers })
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -238,12 +238,6 @@ impl SecurityConfig {
         self.mechanism().and(self.username.as_deref().zip(self.password.as_ref().map(Secret::expose)))
     }
 
-    /// The registered name of `sasl.mechanism`, including OAUTHBEARER.
-    #[must_use]
-    pub fn mechanism_name(&self) -> Option<&'static str> {
-        self.mechanism.map(Mechanism::name)
-    }
-
     /// Checks what can be checked without looking at files.
     ///
     /// # Errors

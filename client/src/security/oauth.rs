@@ -7,7 +7,7 @@ mod token;
 use std::collections::BTreeMap;
 
 use pillion_settings::masking::HIDDEN;
-use pillion_settings::{Parser, Setting, Table, choice_in_any_case, field, password, text};
+use pillion_settings::{Form, Parser, Setting, Table, choice_in_any_case, field, password, text};
 use pillion_tls::{Source, TrustStore};
 
 pub(crate) use cache::Tokens;
@@ -55,14 +55,14 @@ pub(super) static SETTINGS: Table<OAuthConfig, SecurityError> = Table::new(|| ve
         "Java's name for sasl.oauthbearer.client.id"),
     Row::new("sasl.oauthbearer.client.credentials.client.secret", secret(), "", field!(client_secret),
         "Java's name for sasl.oauthbearer.client.secret"),
-    Row::new("sasl.oauthbearer.scope", text("scopes separated by spaces").or_none(""), "", field!(scope),
+    Row::new("sasl.oauthbearer.scope", text("scopes separated by spaces").or_none("").form(Form::List(' ')), "", field!(scope),
         "the scope that is requested for a token"),
-    Row::custom("sasl.oauthbearer.extensions", text("NAME=VALUE pairs separated by commas"), "", set_extensions,
+    Row::custom("sasl.oauthbearer.extensions", text("NAME=VALUE pairs separated by commas").form(Form::List(',')), "", set_extensions,
         "SASL extensions, such as Confluent Cloud's logicalCluster and identityPoolId"),
-    Row::custom(COMMAND, password("a program and its arguments").or_none(""),
+    Row::custom(COMMAND, password("a program and its arguments").or_none("").form(Form::Command),
         "", |config, _, text| text.as_deref().map(command).transpose().map(|words| config.command = words),
         "a command that prints a token, such as an Amazon MSK IAM signer; it runs without a shell and takes precedence over the token endpoint"),
-    Row::new(CA_LOCATION, text(STORE_FILE).map(|path| Source::file(CA_LOCATION, path)).or_none(""),
+    Row::new(CA_LOCATION, text(STORE_FILE).map(|path| Source::file(CA_LOCATION, path)).or_none("").form(Form::Path),
         "", field!(authorities),
         "the CA certificates used to verify the token endpoint; default: the system's CA certificates"),
 ]);

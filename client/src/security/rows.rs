@@ -1,7 +1,7 @@
 //! The table of a client's TLS and SASL settings. Values are taken as they are, with their whitespace.
 
 use pillion_settings::Kind::{self, Password, Text};
-use pillion_settings::{Description, Field, Parser, Setting, Table, choice_in_any_case, field, password, text};
+use pillion_settings::{Description, Field, Form, Parser, Setting, Table, choice_in_any_case, field, password, text};
 use pillion_tls::Source;
 
 use super::jaas::{self, Login};
@@ -38,7 +38,7 @@ pub(super) static SETTINGS: Table<SecurityConfig, SecurityError> = Table::new(||
     pem("ssl.certificate.pem", Text, field!(certificate), "the content of ssl.certificate.location as text"),
     file("ssl.key.location", PEM_FILE, field!(key), "the private key for the client certificate"),
     pem("ssl.key.pem", Password, field!(key), "the content of ssl.key.location as text"),
-    Row::custom("ssl.keystore.location", text(STORE_FILE).verbatim(), "", set_key_store,
+    Row::custom("ssl.keystore.location", text(STORE_FILE).verbatim().form(Form::Path), "", set_key_store,
         "Java's name for a file with both the client certificate and its key"),
     pem("ssl.keystore.certificate.chain", Text, field!(certificate), "Java's name for ssl.certificate.pem"),
     pem("ssl.keystore.key", Password, field!(key), "Java's name for ssl.key.pem"),
@@ -60,7 +60,7 @@ pub fn security_settings() -> impl Iterator<Item = &'static Description> {
 
 fn file(name: &'static str, expected: &str, field: SourceField, documentation: &'static str) -> Row {
     let parser = Parser::new(Text, expected, move |path| Some(Source::file(name, path)));
-    Row::new(name, parser.verbatim().optional(), "", field, documentation)
+    Row::new(name, parser.form(Form::Path).verbatim().optional(), "", field, documentation)
 }
 
 fn pem(name: &'static str, kind: Kind, field: SourceField, documentation: &'static str) -> Row {

@@ -119,7 +119,7 @@ fn oauth_settings_of_java_and_of_librdkafka_are_equivalent() {
         ("sasl.oauthbearer.extensions", "logicalCluster=lkc-1, identityPoolId=pool-2"),
     ];
     assert_eq!(java, config(&[&common[..], &librdkafka].concat()));
-    assert_eq!((java.validate(), java.mechanism(), java.mechanism_name()), (Ok(()), None, Some("OAUTHBEARER")));
+    assert_eq!((java.validate(), java.mechanism()), (Ok(()), None));
     assert!(!format!("{java:?}").contains("s3cr3t"));
     assert!(problems(&common[..2])[0].contains("sasl.oauthbearer.token.command"));
     assert_eq!(problems(&common).len(), 2);

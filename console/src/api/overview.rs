@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::{Extension, Json};
 use pillion_broker::{ApiSnapshot, BrokerObserver, BrokerSnapshot};
+use pillion_trace_context::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
@@ -14,7 +15,7 @@ use super::rows::json_response;
 use super::{Api, connectors, subscriptions, topics};
 use crate::guard::Caller;
 use crate::health::{self, Part};
-use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
+use crate::history::{GroupLag, TOTALS, first_groups, produced_records};
 use crate::memory::Reservation;
 use crate::process::{self, Process};
 use crate::viewer::Role;

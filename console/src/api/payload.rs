@@ -1,7 +1,6 @@
 //! Records as JSON: bytes that are text as text, others in hexadecimal, and no more of either than was asked for.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 
 use pillion_client::Header;
 use pillion_client::batches::{Field, FieldChunk, RecordSummary};
@@ -135,7 +134,7 @@ impl Preview {
     /// The key as a person types it. A binary one is in hexadecimal.
     pub(super) fn plain_key(&self) -> Option<Cow<'_, str>> {
         let key = self.key.as_ref()?;
-        key.whole_text().map(plain_key).or_else(|| Some(format!("0x{}", hex(key.whole()?)).into()))
+        key.whole_text().map(plain_key).or_else(|| Some(format!("0x{}", hex::encode(key.whole()?)).into()))
     }
 
     /// A number also matches the bytes of Kafka's `IntegerSerializer` and `LongSerializer`, even if those happen to be
@@ -247,7 +246,7 @@ fn bytes(prefix: &[u8], length: usize, bytes_max: usize) -> Value {
         Some(text) => ("text", text.to_owned(), prefix.len()),
         None => {
             let shown = &prefix[..prefix.len().min(bytes_max / 2)];
-            ("hex", hex(shown), shown.len())
+            ("hex", hex::encode(shown), shown.len())
         }
     };
     let mut field = json!({ "bytes": length, "cut": length > shown_bytes });
@@ -267,14 +266,6 @@ fn text(shown: &[u8], is_cut: bool) -> Option<&str> {
     let is_plain = |character: char| !character.is_control() || matches!(character, '\n' | '\r' | '\t');
     let is_json = ["{\"", "[\"", "[{"].iter().any(|start| text.starts_with(start));
     (is_json || text.chars().all(is_plain)).then_some(text)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a String does not fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// The trace a W3C `traceparent` is of: `00-<32 digits>-<16 digits>-<2 digits>`.

@@ -11,13 +11,13 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use pillion_cdc::schedule::timers;
 use pillion_cdc::subscription::pending_events;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, connectors, subscriptions};
-use crate::history::now_ms;
 use crate::memory::Reservation;
 
 const EVENTS_MAX: usize = 50;

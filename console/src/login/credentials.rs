@@ -34,7 +34,7 @@ impl Credentials {
 
 /// The name of the session cookie. Browsers share cookies among the ports of a host, so it has the port in it.
 fn cookie_name(headers: &HeaderMap) -> String {
-    let port = headers.get(HOST).and_then(|host| host.to_str().ok()?.rsplit_once(':')?.1.parse::<u16>().ok());
+    let port = headers.get(HOST).and_then(|host| Some(pillion_settings::address::split(host.to_str().ok()?)?.1));
     port.map_or_else(|| "pillion_session".to_owned(), |port| format!("pillion_session_{port}"))
 }
 

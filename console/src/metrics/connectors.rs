@@ -1,10 +1,10 @@
 //! The connectors.
 
 use pillion_cdc::{Snapshot, State, Status};
+use pillion_trace_context::clock::now_ms;
 
 use super::declared;
 use crate::exposition::{Exposition, Metric};
-use crate::history::now_ms;
 use crate::watched::{Watched, WatchedConnector};
 
 /// Every state a connector can be in, and what its label says.

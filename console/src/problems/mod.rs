@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use pillion_trace_context::clock::now_ms;
 
 pub use self::groups::SUBSCRIPTION_PREFIX;
 pub use backups::{is_backup_overdue, of_empty_directory};
@@ -35,7 +36,6 @@ pub use letters::of_letters;
 pub use losses::of_loss;
 pub use problem::{Problem, Severity, Subject};
 
-use crate::history::now_ms;
 use crate::viewer::{Role, Viewer};
 use crate::watched::Watched;
 

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pillion_broker::{Backlog, BrokerObserver, GroupBacklog, ServiceGroup};
+use pillion_trace_context::clock::now_ms;
 
 use super::problem::{age_of, time_since};
 use super::{Problem, Subject, codes};
-use crate::history::now_ms;
 use crate::watched::Watched;
 
 /// Members that stay for this long, or for four times a shorter stuck time, belong to a service.

@@ -186,8 +186,8 @@ fn span_view(stored: &StoredSpan, start: u64) -> Value {
         SpanKind::Internal | SpanKind::Unspecified => "internal",
     };
     json!({
-        "spanId": hex(&span.span_id),
-        "parentSpanId": hex(&span.parent_span_id),
+        "spanId": hex::encode(&span.span_id),
+        "parentSpanId": hex::encode(&span.parent_span_id),
         "service": *stored.service,
         "name": span.name,
         "eventType": stored.event_type.as_deref(),
@@ -223,8 +223,8 @@ fn event_view(event: &Event, start: u64) -> Value {
 
 fn link_view(link: &Link) -> Value {
     json!({
-        "traceId": hex(&link.trace_id),
-        "spanId": hex(&link.span_id),
+        "traceId": hex::encode(&link.trace_id),
+        "spanId": hex::encode(&link.span_id),
         "attributes": attributes(&link.attributes),
     })
 }
@@ -250,13 +250,9 @@ fn value(wrapped: Option<&Wrapped>) -> Value {
         Some(AnyValue::DoubleValue(number)) => (*number).into(),
         Some(AnyValue::ArrayValue(array)) => array.values.iter().map(|one| value(Some(one))).collect(),
         Some(AnyValue::KvlistValue(list)) => Value::Object(attributes(&list.values)),
-        Some(AnyValue::BytesValue(bytes)) => hex(bytes).into(),
+        Some(AnyValue::BytesValue(bytes)) => hex::encode(bytes).into(),
         Some(_) => Value::Null,
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
-use pillion_backup::{Heartbeat, History, Store, now_ms};
+use pillion_backup::{Heartbeat, History, Store};
 use pillion_broker::backup::BackupSource;
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

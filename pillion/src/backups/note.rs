@@ -1,9 +1,10 @@
 //! The backups' entry in the broker's catalogue, which the members of a replica set share.
 
 use anyhow::Result;
-use pillion_backup::{Ancestor, now_ms};
+use pillion_backup::Ancestor;
 use pillion_broker::backup::BackupSource;
 use pillion_cdc::backup::SlotCopy;
+use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 
 use super::ownership::Identities;

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
     BackupConfig, Entry, FORMAT_VERSION, Header, HeartbeatWriter, History, Pacing, Progress, Reservation, Store,
-    Uploader, expire_ancestors, fork, histories, now_ms,
+    Uploader, expire_ancestors, fork, histories,
 };
 use pillion_broker::backup::BackupSource;
 use pillion_cdc::backup::SlotCopy;
 use pillion_cdc::{Backoff, Terms};
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 

@@ -11,13 +11,14 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use pillion_backup::{BackupConfig, now_ms};
+use pillion_backup::BackupConfig;
 use pillion_broker::backup::{BackupSource, Cut, PendingCut};
 use pillion_cdc::backup::{
     RestoreSource, SlotCopy, SlotCopyError, copy_slot, drop_copy, has_anchor, is_streaming, list_copies, pause,
     prefer_table, published_until_ms, recovers, restore_source, slot_of_progress_topic, uses_slot,
 };
 use pillion_console::documents::BackupWal;
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::watch;
 
 use super::BackupState;

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
-    BackupError, Destination, Entry, Heartbeat, HeartbeatWriter, History, Selection, Store, histories, now_ms,
+    BackupError, Destination, Entry, Heartbeat, HeartbeatWriter, History, Selection, Store, histories,
 };
 use pillion_broker::backup::{BackupSource, Restore};
 use pillion_broker::{Broker, BrokerConfig};
 use pillion_cdc::backup::SlotUse;
+use pillion_trace_context::clock::now_ms;
 use tokio::time::{sleep, timeout};
 
 use super::admission::ForeignBackups;

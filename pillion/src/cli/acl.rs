@@ -149,8 +149,10 @@ impl List {
         let named = [(Topic, self.topic), (Group, self.group), (TransactionalId, self.transactional_id)];
         let resource =
             named.into_iter().find_map(|(kind, name)| Some(AclResource::new(kind, name?, AclPatternType::Match)));
-        let mut filter = AclFilter::default();
-        filter.resource = resource.or_else(|| self.on_cluster.then(AclResource::cluster));
+        let mut filter = AclFilter {
+            resource: resource.or_else(|| self.on_cluster.then(AclResource::cluster)),
+            ..AclFilter::default()
+        };
         let mut acls = self.cluster.connect().await?.admin().describe_acls(&filter).await.map_err(advised)?;
         acls.retain(|acl| self.principal.as_ref().is_none_or(|one| *one == acl.principal || acl.principal == "User:*"));
         let mut stdout = std::io::stdout().lock();

@@ -87,7 +87,7 @@ impl AddService {
         let service = self.place(&existing).with_context(|| format!("{path} was not changed"))?;
 
         let addition = appended(&text, &self.sections(&service));
-        let whole = format!("{text}{addition}").replace('\u{feff}', "");
+        let whole = format!("{text}{addition}");
         ensure!(
             whole.parse::<Table>().is_ok(),
             "{path} was not changed, because it cannot take further sections. Write its connectors and subscriptions \

@@ -9,9 +9,10 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use pillion_backup::{Entry, Selection, Store, Verifier, fork, histories, now_ms};
+use pillion_backup::{Entry, Selection, Store, Verifier, fork, histories};
 use pillion_broker::backup::Restore;
 use pillion_cdc::admin::doctor::Verdict;
+use pillion_trace_context::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::flags::ConfigurationFlags;

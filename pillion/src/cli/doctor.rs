@@ -21,7 +21,7 @@ use super::process::{self, Kind};
 use super::status::condition;
 use super::status::problems::Report;
 use super::subscription::Inspection;
-use super::text::{row, without_library_terms, write_columns};
+use super::text::{row, write_columns};
 use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, ConfigurationError, Layers, Process};
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -299,10 +299,7 @@ fn document(examined: &[(Value, Vec<Line>)]) -> Value {
 fn print(Line { check, verdict, message, .. }: &Line) {
     let (verdict, check) = (format!("{:7}", verdict.to_string()), format!("{check:12}"));
     // The exit code still reports the result if nobody reads the output.
-    let _ = write_columns(
-        &mut std::io::stdout().lock(),
-        &[row([&verdict, &check, &without_library_terms(&commands::with_files(message))])],
-    );
+    let _ = write_columns(&mut std::io::stdout().lock(), &[row([&verdict, &check, &commands::with_files(message)])]);
 }
 
 fn print_advice(TraceAdvice { summary, fixes }: &TraceAdvice) {

@@ -70,7 +70,7 @@ impl Arguments {
             None => "127.0.0.1:9180".to_owned(),
         };
         process::run(Kind::Tool, async move {
-            let asked = http_exchange::get(&console, &path, self.timeout).await;
+            let asked = http_exchange::send(&console, &path, None, self.timeout).await;
             let answer = asked.with_context(|| {
                 format!("no pillion console responds at {}; check that pillion is running, or use --console", console)
             })?;

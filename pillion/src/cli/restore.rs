@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_backup::{Manifest, now_ms};
+use pillion_backup::Manifest;
+use pillion_trace_context::clock::now_ms;
 
 use super::backup::{BYTES, DestinationFlags, SelectionFlags, document, progress_bar};
 use super::process::{self, Kind};

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
+use pillion_cdc::shell_quoted;
 use serde_json::json;
 
 use self::certificates::Certificates;
@@ -140,9 +141,9 @@ impl Init {
 }
 
 fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String {
-    let path = |name| shell_word(&directory.join(name).to_string_lossy());
+    let path = |name| shell_quoted(&directory.join(name).to_string_lossy());
     let [ca, users, server, java, librdkafka] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA].map(path);
-    let (admin, bootstrap, hosts) = (setup.admin, shell_word(&setup.bootstrap), hosts.join(", "));
+    let (admin, bootstrap, hosts) = (setup.admin, shell_quoted(&setup.bootstrap), hosts.join(", "));
     let indented = |settings: String| settings.lines().map(|line| format!("  {line}\n")).collect::<String>();
     let variables = indented(setup.variables());
     let (java_settings, librdkafka_settings) =
@@ -171,13 +172,8 @@ kcat:
     )
 }
 
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|character| character.is_alphanumeric() || "/._-:".contains(character));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 fn address(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    pillion_settings::address::join(host, port)
 }
 
 fn host(text: &str) -> Result<String, &'static str> {

@@ -23,24 +23,6 @@ pub(crate) fn escaped_lines(text: &str) -> String {
     text.split('\n').map(escaped).collect::<Vec<_>>().join("\n")
 }
 
-/// Removes what libraries add to a message for programmers: error numbers, and ranges in Rust's syntax.
-pub(super) fn without_library_terms(message: &str) -> String {
-    let mut message =
-        message.replace("db error: ", "").replace("invalid digit found in string", "expected a whole number");
-    while let Some((before, rest)) = message.split_once(" (os error ")
-        && let Some((_, after)) = rest.split_once(')')
-    {
-        message = format!("{before}{after}");
-    }
-    if let Some((before, rest)) = message.split_once(" is not in ")
-        && let Some((least, rest)) = rest.split_once("..")
-        && least.parse::<i64>().is_ok()
-    {
-        message = format!("{before} is not between {least} and {}", rest.trim_start_matches('='));
-    }
-    message
-}
-
 /// Whether tables hide a topic by default: the broker's own topics, and the connector's progress topics.
 pub(super) fn is_hidden_topic(name: &str, is_internal: bool) -> bool {
     is_internal || name.starts_with("__")

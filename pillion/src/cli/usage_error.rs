@@ -26,7 +26,6 @@ pub(super) fn exit(mut error: clap::Error) -> ! {
     // The help text shows the values of these variables.
     arguments.extend(["PILLION_COMMAND_CONFIG", "PILLION_CONFIG"].into_iter().filter_map(std::env::var_os).map(lossy));
     let text = redaction::secrets(arguments.iter().map(String::as_str)).mask(&error.render().to_string());
-    let text = super::text::without_library_terms(&text);
     if text == original {
         error.exit();
     }

@@ -31,7 +31,7 @@ use known::Handling;
 use placeholders::Environment;
 
 pub(super) use converters::is_converter_key;
-pub(super) use syntax::{is_properties, json, names_connector_class};
+pub(super) use syntax::{is_properties, json};
 
 /// Debezium's defaults, where they differ from pillion's.
 const DEFAULTS: [(&str, &str); 2] = [(SLOT_NAME, "debezium"), (PUBLICATION_NAME, "dbz_publication")];

@@ -7,6 +7,7 @@ use jiff::{Span, SpanRelativeTo};
 /// Ten years. A longer duration is a typing error.
 const LONGEST: Duration = Duration::from_secs(315_360_000);
 const EXPECTED: &str = "expected a duration with a unit (ms, s, m, h, d or w), such as 30s, 1h30m or 7d";
+const FRACTION: &str = "expected a duration in which only hours or a smaller unit have a fraction, such as 36h or 1.5s";
 
 /// The endings of the keys that take a duration, each with its unit in milliseconds and the problem with a finer value.
 const KEY_UNITS: [(&str, u64, &str); 4] = [
@@ -26,17 +27,15 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
     if !lower.starts_with('p') && text.split(|it: char| !it.is_ascii_alphabetic()).any(|unit| unit == "M") {
         return Err("the unit M could mean minutes or months; write a duration such as 5min or 150d");
     }
-    let is_thousands = |rest: &str| rest.bytes().take_while(u8::is_ascii_digit).count() == 3;
-    if text.split(',').skip(1).any(is_thousands) && text.contains(|it: char| it.is_ascii_alphabetic()) {
+    if text.contains(',') && text.contains(|it: char| it.is_ascii_alphabetic()) {
         return Err("the comma could separate thousands or a fraction; write a duration such as 1500ms or 1.5s");
     }
     // `12:00:00` could also be a time of day.
-    let span = fraction_in_hours(&lower)
-        .unwrap_or(lower)
-        .parse::<Span>()
-        .ok()
-        .filter(|_| !text.contains(':'))
-        .ok_or(EXPECTED)?;
+    let span = lower.parse::<Span>().ok().filter(|_| !text.contains(':')).ok_or(if text.contains('.') {
+        FRACTION
+    } else {
+        EXPECTED
+    })?;
     if span.get_years() != 0 || span.get_months() != 0 {
         return Err("months and years vary in length; write the duration in days, such as 30d or 365d");
     }
@@ -48,17 +47,6 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
     }
 }
 
-/// Rewrites `1.5d`, because the parser allows a fraction only of hours and smaller units.
-fn fraction_in_hours(text: &str) -> Option<String> {
-    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
-    let hours = match unit.trim() {
-        "d" | "day" | "days" => 24.0,
-        "w" | "week" | "weeks" => 168.0,
-        _ => return None,
-    };
-    number.contains('.').then(|| Some(format!("{:.6}h", number.parse::<f64>().ok()? * hours)))?
-}
-
 /// Converts a duration into the unit that ends the key's name. Returns `None` for a whole number, and for any other key.
 pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'static str>> {
     let (_, unit_ms, too_fine) = KEY_UNITS.iter().find(|(suffix, ..)| key.ends_with(suffix))?;
@@ -66,6 +54,9 @@ pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'stat
     // An unset variable is reported elsewhere.
     if digits.bytes().all(|byte| byte.is_ascii_digit()) || value.contains("${") {
         return None;
+    }
+    if could_be_months(key, value) {
+        return Some(Err("m stands for minutes; write min for minutes, and days such as 180d for months"));
     }
     let unit = Duration::from_millis(*unit_ms).as_nanos();
     Some(match parse(value).map(|duration| duration.as_nanos()) {
@@ -78,9 +69,9 @@ pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'stat
     })
 }
 
-/// The reason why a valid duration may not mean what its author meant. A retention of minutes in place of months loses data.
-pub(super) fn doubt(key: &str, value: &str) -> Option<&'static str> {
-    let number = value.trim().strip_suffix('m')?.trim_end().parse::<u32>().ok()?;
-    (key.contains("retention.") && !key.contains("check") && !key.ends_with(".minutes") && number <= 120)
-        .then_some("m stands for minutes; write min for minutes, and days such as 180d for months")
+/// A retention of minutes in place of months loses data.
+fn could_be_months(key: &str, value: &str) -> bool {
+    let is_retention = key.contains("retention.") && !key.contains("check") && !key.ends_with(".minutes");
+    let number = value.trim().strip_suffix('m').and_then(|number| number.trim_end().parse::<u32>().ok());
+    is_retention && number.is_some_and(|number| number <= 120)
 }

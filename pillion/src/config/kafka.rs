@@ -17,8 +17,6 @@ pub(super) mod topics;
 
 use std::collections::BTreeMap;
 
-use pillion_trace_context::java_properties;
-
 use super::keys::{self, ADVERTISED_LISTENERS, LISTENERS, LOG_DIRS};
 use super::properties::{self, Pairs};
 use super::{debezium, redaction};
@@ -68,17 +66,6 @@ pub(super) struct Context {
     pub(super) roles: ListenerRoles,
     /// `config.providers`, and the keys that start with it.
     providers: Pairs,
-}
-
-/// Whether a text has a key that only a `server.properties` has.
-pub(super) fn is_server_properties(text: &str) -> bool {
-    let is_kafkas = |key: &str| {
-        matches!(
-            key,
-            "process.roles" | "broker.id" | "zookeeper.connect" | "controller.listener.names" | "num.io.threads"
-        )
-    };
-    java_properties(text).flatten().any(|(key, _)| is_kafkas(&key))
 }
 
 /// Translates the text of a `server.properties`.

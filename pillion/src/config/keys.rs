@@ -15,7 +15,7 @@ use pillion_broker::BrokerConfig;
 pub(super) use pillion_cdc::DEFAULT_BOOTSTRAP;
 use pillion_cdc::subscription::subscription_settings;
 use pillion_cdc::{TopicCreation, capture_settings, connector_settings, is_mask};
-use pillion_settings::Description;
+use pillion_settings::{Description, Form};
 
 pub(crate) use environment::{Variable, environment_name, resembles_setting, variable, variable_suggestion};
 pub(super) use environment::{environment_names, mask_of_variable};
@@ -159,6 +159,17 @@ pub(crate) fn find(key: &str) -> Option<(&'static str, Part)> {
 pub(super) fn description(key: &str) -> Option<&'static Description> {
     let declared = KEYS.iter().find(|known| known.name == key).map(|known| known.description);
     declared.or_else(|| subscription_settings().find(|known| known.name == key))
+}
+
+/// The way in which a key's value is written. Keys that have a name of the user's in them take the form of their family.
+pub(super) fn form(key: &str) -> Form {
+    let name = listeners::base(key).unwrap_or(key);
+    match description(name) {
+        Some(description) => description.form,
+        None if is_mask(name) => Form::Patterns,
+        None if TopicCreation::is_key(name) => TopicCreation::form_of(name),
+        None => Form::Single,
+    }
 }
 
 /// Whether the value of a key must never be shown.

@@ -12,15 +12,12 @@ use std::path::{Path, PathBuf};
 use pillion_client::NewTopic;
 use toml::Value;
 
-use super::debezium;
 use super::file::{self, Format};
-use super::kafka;
 use super::keys::{self, Part};
 use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
-use super::properties;
 use super::redaction::{self, Secrets};
-use super::{connectors, derived, duration, lists, removed, security, subscriptions, values};
+use super::{connectors, debezium, derived, kafka, lists, properties, removed, security, subscriptions, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,8 +99,6 @@ pub(crate) struct Layers {
     templates: BTreeMap<String, String>,
     /// The problems with values that cannot be used, by section and key. A later value removes its problem.
     unusable: BTreeMap<(Option<String>, &'static str), String>,
-    /// The problems with valid values that probably do not mean what their author meant, by their whole key.
-    doubts: BTreeMap<String, String>,
 }
 
 impl Layers {
@@ -286,16 +281,7 @@ impl Layers {
         plain.is_empty() && named.is_empty() && subscriptions.is_empty() && of_broker.is_empty()
     }
 
-    fn note_doubt(&mut self, key: &str, value: &str, origin: &Origin) {
-        self.doubts.remove(key);
-        let Some(own) = own_key(key) else { return };
-        if let Some(reason) = lists::doubt(own, value).or_else(|| duration::doubt(own, value)) {
-            self.doubts.insert(key.to_owned(), format!("{} ({origin}): {reason}", redaction::without_salt(key)));
-        }
-    }
-
     fn add(&mut self, key: &str, value: String, origin: Origin) {
-        self.note_doubt(key, &value, &origin);
         let reason = match (named::split(key), keys::find(key)) {
             _ if removed::has_no_effect(key, &value) => return,
             _ if let Some(reason) = removed::reason(key) => reason.to_owned(),
@@ -377,7 +363,6 @@ impl Layers {
         self.report_unset();
         let (said, warning) = self.assigned();
         self.warnings.extend(self.converter_warnings());
-        self.problems.extend(self.doubts.into_values());
         self.problems.extend(self.unusable.into_values());
         self.warnings.extend(warning);
         (said, self.problems, self.warnings)

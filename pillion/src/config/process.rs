@@ -95,7 +95,7 @@ impl Listener {
         let (_, protocol) = security::protocols(&said.plain).into_iter().find(|(name, _)| *name == listener.name)?;
         let local = connectable(&listener.bind)?;
         let mut address = local.clone();
-        let port = address.rsplit_once(':')?.1.parse().ok()?;
+        let port = pillion_settings::address::split(&address)?.1;
         let advertised = listener.advertised.as_ref().map(|advertised| address::with_port(advertised, port));
         // The certificate is for the advertised name.
         if protocol.uses_tls()

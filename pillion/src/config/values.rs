@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use pillion_console::ConsoleConfig;
-use pillion_settings::Kind;
+use pillion_settings::{Form, Kind};
 
-use super::keys::{self, ADVERTISED_LISTENERS, BOOTSTRAP_SERVERS, LISTENERS, LOG_DIRS};
+use super::keys;
+use super::keys::{ADVERTISED_LISTENERS, BOOTSTRAP_SERVERS, LISTENERS};
 
 /// The problem with an address that has a user or a password.
 pub(crate) const CREDENTIALS_IN_ADDRESS: &str =
@@ -28,23 +29,16 @@ pub(super) fn check_single_line(value: &str) -> Result<(), &'static str> {
 /// The reason why the value cannot be used; it does not repeat the value.
 pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static str> {
     check_single_line(&value)?;
-    let value = super::lists::normalized(key, value);
-    let known = keys::all().iter().find(|known| known.name == key);
-    let is_boolean = known.is_some_and(|known| known.kind == Kind::Boolean);
-    let is_choice = known.is_some_and(|known| {
-        let mut choices = known.expected.split(", ").flat_map(|choices| choices.split(" or "));
-        choices.any(|choice| choice == value.trim())
-    });
-    let is_path = key == LOG_DIRS
-        || key.ends_with(".location")
-        || key == "sasl.scram.users.file"
-        || matches!(key, "database.sslrootcert" | "database.sslcert" | "database.sslkey");
+    let value = super::lists::normalized(key, value)?;
+    let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == Kind::Boolean);
+    let form = keys::form(key);
+    let is_path = form == Form::Path;
     match key {
         _ if is_boolean => {
             let word = ["true", "false"].into_iter().find(|word| value.trim().eq_ignore_ascii_case(word));
             Ok(word.map_or(value, str::to_owned))
         }
-        _ if is_choice => Ok(value.trim().to_owned()),
+        _ if form == Form::Choice => Ok(value.trim().to_owned()),
         _ if let Some(number) = super::in_unit_of(key, &value) => number,
         _ if (is_path || key == keys::BACKUP_URL) && value.contains(" # ") && !Path::new(&value).exists() => {
             Err("the comment would become part of the path; put it on a line of its own")

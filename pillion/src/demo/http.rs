@@ -30,7 +30,7 @@ pub(super) async fn post_json(address: SocketAddr, path: &str, body: impl Fn() -
 /// As [`post_json`].
 pub(super) async fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
     let get = async || {
-        let answered = http_exchange::get(&address.to_string(), path, PATIENCE).await;
+        let answered = http_exchange::send(&address.to_string(), path, None, PATIENCE).await;
         answered.with_context(|| format!("cannot reach http://{address}{path}"))
     };
     with_retries(&format!("GET http://{address}{path}"), get).await
@@ -58,7 +58,7 @@ pub(super) async fn post_for_status(address: SocketAddr, path: &str, body: &Valu
 }
 
 async fn post(address: SocketAddr, path: &str, body: &Value) -> Result<HttpAnswer> {
-    let answered = http_exchange::post_json(&address.to_string(), path, &body.to_string(), PATIENCE).await;
+    let answered = http_exchange::send(&address.to_string(), path, Some(&body.to_string()), PATIENCE).await;
     answered.with_context(|| format!("cannot reach http://{address}{path}"))
 }
 

@@ -18,7 +18,7 @@ async fn asked(answer: &'static [u8]) -> io::Result<HttpAnswer> {
         stream.write_all(answer).await.unwrap();
         String::from_utf8(request[..length].to_vec()).unwrap()
     });
-    let got = get(&address, "/readyz", PATIENCE).await;
+    let got = send(&address, "/readyz", None, PATIENCE).await;
     assert!(server.await.unwrap().starts_with("GET /readyz HTTP/1.1\r\n"));
     got
 }
@@ -38,11 +38,14 @@ async fn what_is_not_http_is_an_error() {
     }
 }
 
-#[test]
-fn an_address_needs_a_host_and_a_port_only() {
-    assert_eq!(url("[::1]:9180", "/readyz").unwrap(), "http://[::1]:9180/readyz");
+#[tokio::test]
+async fn an_address_needs_a_host_and_a_port_only() {
     for address in ["localhost", "http://localhost:9180", "localhost:9180/", "user@localhost:9180"] {
-        assert_eq!(url(address, "/").unwrap_err().kind(), io::ErrorKind::InvalidInput, "{address}");
+        assert_eq!(
+            send(address, "/", None, Duration::ZERO).await.unwrap_err().kind(),
+            io::ErrorKind::InvalidInput,
+            "{address}"
+        );
     }
 }
 
@@ -50,7 +53,7 @@ fn an_address_needs_a_host_and_a_port_only() {
 async fn a_server_that_says_nothing_is_given_up() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let error = get(&address, "/", Duration::from_millis(50)).await.unwrap_err();
+    let error = send(&address, "/", None, Duration::from_millis(50)).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::TimedOut);
 }
 
@@ -70,7 +73,7 @@ async fn a_request_carries_its_body_and_the_answer_is_read_to_its_end() {
         stream.write_all(b"true}").await.unwrap();
         request
     });
-    let answer = post_json(&address, "/orders", "{\"sku\":\"bicycle\"}", PATIENCE).await.unwrap();
+    let answer = send(&address, "/orders", Some("{\"sku\":\"bicycle\"}"), PATIENCE).await.unwrap();
     assert_eq!(answer, HttpAnswer { status: 202, body: "{\"ok\":true}".to_owned() });
     let request = server.await.unwrap();
     assert!(

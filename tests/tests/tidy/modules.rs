@@ -114,7 +114,6 @@ const ORDERS: &[Order] = &[
             "config",
             "metrics",
             "accounting",
-            "clock",
             "platform",
         ],
     },

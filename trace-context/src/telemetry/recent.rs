@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 use std::sync::{Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -61,9 +60,8 @@ impl<S: Subscriber> Layer<S> for Recent {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut text = Text::default();
         event.record(&mut text);
-        let at_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
         let warning = RecentWarning {
-            at_ms: i64::try_from(at_ms).unwrap_or(i64::MAX),
+            at_ms: crate::clock::now_ms(),
             is_error: *event.metadata().level() == Level::ERROR,
             target: event.metadata().target().to_owned(),
             text: text.finish(),

@@ -19,7 +19,7 @@ async fn get(response: &'static str) -> io::Result<Response<Bytes>> {
         while !lines.next_line().await.unwrap().unwrap().is_empty() {}
         lines.get_mut().write_all(response.as_bytes()).await.unwrap();
     });
-    http_client::get(&url, &[], Duration::from_secs(30), 4).await
+    http_client::request(None, Duration::from_secs(30), 4, |client| client.get(&url)).await
 }
 
 #[tokio::test]
@@ -40,7 +40,7 @@ async fn redirects_are_not_followed() {
 async fn an_error_has_the_sockets_kind_and_no_url() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let url = format!("http://{closed}/?token=hunter2");
-    let error = http_client::get(&url, &[], Duration::from_secs(30), 4).await.unwrap_err();
+    let error = http_client::request(None, Duration::from_secs(30), 4, |client| client.get(&url)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
     assert!(!error.to_string().contains("hunter2"), "{error}");
 }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsTopic, DeleteRecordsTopicResult,
@@ -18,7 +19,6 @@ use tokio::time::{Instant, timeout_at};
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::check_leader;
-use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
 use crate::security::{Operation, Resource};

@@ -3,6 +3,7 @@
 //! Kafka's name for the metadata's log is answered for, for that is what tools ask for; its end is the catalogue's.
 //! A replica set's in-sync members are shown as voters, and the others as observers whose position is unknown.
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::describe_quorum::{Listener, Node, PartitionData, ReplicaState, TopicData, TopicRequest};
 use pillion_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
@@ -10,7 +11,6 @@ use pillion_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use super::blocking;
 use super::topology::{self, Topology};
 use crate::api::dispatch::{Call, Flow};
-use crate::clock::now_ms;
 use crate::membership::Member;
 use crate::security::{Operation, Resource};
 

@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::list_transactions::TransactionState as ListedState;
 use pillion_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
@@ -14,7 +15,6 @@ use regex_lite::{Regex, RegexBuilder};
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{check_listing, readable};
-use crate::clock::now_ms;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::coordinator::transactions::shard::{Listed, TransactionShard};
 use crate::coordinator::transactions::state::TransactionState;

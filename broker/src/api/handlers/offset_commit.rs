@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_commit::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -24,7 +25,7 @@ pub(crate) fn handle(call: Call, request: OffsetCommitRequest) -> Flow {
     let version = call.version();
     let expire_timestamp_ms = match request.retention_time_ms {
         ..0 => None,
-        retention_ms => Some(crate::clock::now_ms().saturating_add(retention_ms)),
+        retention_ms => Some(now_ms().saturating_add(retention_ms)),
     };
     let topics = call.broker.topics.snapshot();
     let naming = if version >= 10 { Naming::ById } else { Naming::ByName };

@@ -27,7 +27,6 @@ use super::topology::{is_misdirected, name_leader};
 use super::{off_the_loop, waiting};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{check_leader, commits_blocked, has_enough_replicas, is_leader, min_in_sync};
-use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::validate::{Admission, Allowance, Rejection, admit};
 use crate::partition::{Partition, SyncGroup};
@@ -39,6 +38,7 @@ use crate::storage::log::Appended;
 use committing::WholeTransaction;
 pub(crate) use pending::ProduceTimeouts;
 use pending::{Awaited, answer_when_durable};
+use pillion_trace_context::clock::now_ms;
 use transactional::Gate;
 
 /// Records at fault that an answer names, all batches together: a hundred bytes can hold thousands of them.

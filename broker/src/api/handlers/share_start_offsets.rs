@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -127,7 +128,7 @@ fn start_offset(
         OffsetReset::Earliest => Ok(offsets.log_start_offset),
         OffsetReset::Latest => Ok(offsets.high_watermark),
         OffsetReset::ByDuration(age) => {
-            let timestamp = crate::clock::now_ms().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            let timestamp = now_ms().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
             let found = partition.first_at_or_after(timestamp.max(0), Isolation::ReadUncommitted).map_err(|error| {
                 tracing::warn!(topic = %partition.topic(), partition = partition.index(), %error, "cannot find a share group's start offset");
                 (ErrorCode::KafkaStorageError, "the start offset cannot be found. See the broker's log")

@@ -67,10 +67,7 @@ impl BoundListener {
 /// The host and port that clients are told: what the operator said, else what is bound, never a wildcard.
 fn advertised(config: &ListenerConfig, bound: SocketAddr) -> (String, u16) {
     let told = config.advertised.as_deref().unwrap_or(&config.bind);
-    let (host, port) = match told.rsplit_once(':') {
-        Some((host, port)) if port.parse::<u16>().is_ok() => (host, port.parse().unwrap_or(0)),
-        _ => (told, 0),
-    };
+    let (host, port) = pillion_settings::address::split(told).unwrap_or((told, 0));
     let port = if config.advertised.is_some() && port != 0 { port } else { bound.port() };
     let host = unbracket(host);
     if !host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()) {

@@ -2,8 +2,9 @@
 
 use std::sync::LazyLock;
 
-use pillion_settings::{Description, Kind, Parser, Setting};
-use pillion_settings::{at_least, boolean, choice_in_any_case, number, password, text};
+use pillion_settings::{
+    Description, Form, Kind, Parser, Setting, at_least, boolean, choice_in_any_case, number, password, text,
+};
 
 use self::Prefix::{Global, Listener, Mechanism};
 use super::{LISTENER_PREFIX, protocol_map};
@@ -111,11 +112,11 @@ pub fn security_settings() -> impl Iterator<Item = &'static Description> {
 
 #[rustfmt::skip]
 static KEYS: LazyLock<Vec<Row>> = LazyLock::new(|| vec![
-    key(PROTOCOL_MAP, Global, text(PROTOCOLS).matching(|map| protocol_map(map).is_some()), "",
+    key(PROTOCOL_MAP, Global, text(PROTOCOLS).matching(|map| protocol_map(map).is_some()).form(Form::List(',')), "",
         "the security protocol of each listener; a listener that is named after a protocol needs no entry"),
-    key("ssl.keystore.location", Listener, any(), "",
+    key("ssl.keystore.location", Listener, any().form(Form::Path), "",
         "the PEM or PKCS#12 file with the broker's certificate chain and private key; it is reloaded when it changes"),
-    key("ssl.keystore.key.location", Listener, any(), "",
+    key("ssl.keystore.key.location", Listener, any().form(Form::Path), "",
         "the PEM file with the private key, if it is not in ssl.keystore.location; it is reloaded when it changes"),
     key("ssl.keystore.password", Listener, password("text"), "", "the password of a PKCS#12 key store"),
     key("ssl.key.password", Listener, password("text"), "", "the password of an encrypted private key"),
@@ -123,7 +124,7 @@ static KEYS: LazyLock<Vec<Row>> = LazyLock::new(|| vec![
     key("ssl.keystore.certificate.chain", Listener, password("text"), "",
         "the certificate chain as PEM text, instead of a file"),
     key("ssl.keystore.type", Listener, store_type(), "", "no effect: the format is detected from the content"),
-    key("ssl.truststore.location", Listener, any(), "",
+    key("ssl.truststore.location", Listener, any().form(Form::Path), "",
         "the PEM or PKCS#12 file with the CA certificates that issue client certificates; it is reloaded when it changes"),
     key("ssl.truststore.password", Listener, password("text"), "", "the password of a PKCS#12 trust store"),
     key("ssl.truststore.certificates", Listener, password("text"), "",
@@ -131,7 +132,7 @@ static KEYS: LazyLock<Vec<Row>> = LazyLock::new(|| vec![
     key("ssl.truststore.type", Listener, store_type(), "", "no effect: the format is detected from the content"),
     key("ssl.client.auth", Listener, Parser::new(Kind::Text, "none, requested or required", pillion_tls::ClientAuth::parse), "none",
         "whether clients must present a certificate; for a SASL_SSL listener, only the key with the listener's prefix applies"),
-    key("ssl.principal.mapping.rules", Listener, any(), "DEFAULT",
+    key("ssl.principal.mapping.rules", Listener, any().form(Form::List(',')), "DEFAULT",
         "the rules that turn a client certificate's subject into a user name, such as RULE:^CN=([^,]+).*$/$1/L,DEFAULT"),
     key("ssl.enabled.protocols", Listener, list(), "TLSv1.2,TLSv1.3", "the TLS versions that clients may use"),
     key("ssl.cipher.suites", Listener, list(), "",
@@ -140,9 +141,9 @@ static KEYS: LazyLock<Vec<Row>> = LazyLock::new(|| vec![
         "the SASL mechanisms: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
     key("sasl.jaas.config", Mechanism, password("text"), "",
         "a JAAS line, which applies only with a listener's and a mechanism's prefix; for PLAIN, its user_NAME options are the users"),
-    key("sasl.scram.users", Global, password("text"), "",
+    key("sasl.scram.users", Global, password("text").form(Form::List(',')), "",
         "SCRAM users to create, as NAME=PASSWORD with commas between them; an entry is applied again only when its password changes"),
-    key("sasl.scram.users.file", Global, any(), "",
+    key("sasl.scram.users.file", Global, any().form(Form::Path), "",
         "a file of SCRAM users to create, with one NAME=PASSWORD per line"),
     key("sasl.oauthbearer.jwks.endpoint.url", Mechanism, any(), "",
         "the https, http or file URL of the key set (JWKS) that verifies tokens"),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, RecordsError};
 use pillion_wire::{EncodeError, ErrorCode};
 use thiserror::Error;
@@ -167,7 +168,7 @@ fn refusal(error: &AppendError) -> ErrorCode {
 
 /// Writes records as one batch.
 fn write<S: Shard>(partition: &Arc<Partition>, taken: &[Queued<S>], can_wait: bool) -> Result<Written, WriteError> {
-    let timestamp = crate::clock::now_ms();
+    let timestamp = now_ms();
     let mut builder = BatchBuilder::new(Compression::None);
     let mut places = Vec::with_capacity(taken.len());
     for queued in taken {

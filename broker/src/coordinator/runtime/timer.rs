@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use pillion_trace_context::clock::now_ms;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,7 @@ impl Clock {
 
     pub(super) fn now(&self) -> Moment {
         let monotonic = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        Moment { monotonic: MonotonicMs(monotonic), wall_ms: crate::clock::now_ms() }
+        Moment { monotonic: MonotonicMs(monotonic), wall_ms: now_ms() }
     }
 
     fn instant(&self, at: MonotonicMs) -> Instant {

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, read_batch};
 
 use super::{CATALOGUE_ID, CatalogueError, DIRECTORY};
-use crate::clock::now_ms;
 use crate::storage::disk::{Disk, OpenFiles};
 use crate::storage::log::compaction::CompactionError;
 use crate::storage::log::{CleanedGroup, Log, LogConfig, LogError, Opening, ReadFrom};

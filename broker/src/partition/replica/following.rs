@@ -4,13 +4,13 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use parking_lot::MutexGuard;
+use pillion_trace_context::clock::now_ms;
 
 use super::leading::Rewind;
 use super::{
     Agreement, FetchPosition, FollowerSession, LeaderPhase, ReplicaError, ReplicaLog, ReplicaPositions,
     WriteCheckpoints,
 };
-use crate::clock::now_ms;
 use crate::partition::appending::Hurry;
 use crate::partition::waiters::Turn;
 use crate::partition::{AppendError, Completion, Partition, Reserve, State};

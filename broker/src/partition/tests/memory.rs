@@ -1,7 +1,8 @@
 //! Producer state, segments and index entries within a memory budget.
 
+use pillion_trace_context::clock::now_ms;
+
 use super::*;
-use crate::clock::now_ms;
 use crate::config::BrokerConfig;
 use crate::storage::log::SequenceError;
 

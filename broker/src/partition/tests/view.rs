@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{EndTransactionMarker, read_batch};
 use proptest::prelude::*;
 
@@ -75,7 +76,7 @@ impl Run {
         let disk = SimulatedDisk::new();
         let partition = partition_with(&disk, Durability::Sync, config);
         let checkpoint = partition.checkpoint();
-        let now_ms = crate::clock::now_ms();
+        let now_ms = now_ms();
         Self {
             disk,
             partition,

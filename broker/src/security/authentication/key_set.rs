@@ -143,8 +143,10 @@ impl KeySet {
                 read.await.map_err(|error| error.to_string())?
             }
             Location::Url { url, tls, .. } => {
-                let response =
-                    http_client::get_with_tls(url, tls.as_deref().cloned(), DOWNLOAD_TIMEOUT, BYTES_MAX).await;
+                let response = http_client::request(tls.as_deref().cloned(), DOWNLOAD_TIMEOUT, BYTES_MAX, |client| {
+                    client.get(url.as_str()).header("accept", http_client::JSON)
+                })
+                .await;
                 let response = response.map_err(|error| format!("cannot download the key set: {error}"))?;
                 if !response.status().is_success() {
                     return Err(format!("cannot download the key set: the status is {}", response.status()));

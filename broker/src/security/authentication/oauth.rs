@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use pillion_tls::{Protocols, Source, Trust, TrustStore, Verifier};
+use pillion_trace_context::clock::now_ms;
 use pillion_trace_context::http_client;
 use rustls::ClientConfig;
 
@@ -10,7 +11,6 @@ use super::SecurityConfigError;
 use super::jaas::LoginModule;
 use super::key_set::{KeySet, Location};
 use super::token::{Expectations, Token};
-use crate::clock::now_ms;
 use crate::config::authentication::ScopedSettings;
 
 const URL_KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";

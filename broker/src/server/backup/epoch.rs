@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use crate::clock::now_ms;
+use pillion_trace_context::clock::now_ms;
+
 use crate::storage::log::SKIPPED_EPOCHS;
 
 /// The start of 2024.

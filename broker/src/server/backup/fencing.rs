@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, read_batch};
 
-use crate::clock::now_ms;
 use crate::coordinator::groups::eviction::Eviction;
 use crate::coordinator::groups::record_codec::{self as group_codec, DecodedRecord, EncodedRecord};
 use crate::coordinator::transactions::record_codec::{self, TransactionRecord, TransactionValue};

@@ -8,12 +8,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
 use thiserror::Error;
 use uuid::Uuid;
 
 use super::epoch::{restored_epoch, wait_for_next_tick};
 use super::fencing::{fence_members, fence_producers};
-use crate::clock::now_ms;
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::{CATALOGUE_ID, Catalogue, CatalogueError};

@@ -4,8 +4,9 @@ use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use pillion_trace_context::clock::now_ms;
+
 use super::Signal;
-use crate::clock::now_ms;
 use crate::config::{Layer, setting};
 use crate::partition::Partition;
 use crate::state::BrokerState;

@@ -153,5 +153,5 @@ impl ReplicaSetStatus {
 }
 
 pub(super) fn host_and_port(Address { host, port }: &Address) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    pillion_settings::address::join(host, port)
 }

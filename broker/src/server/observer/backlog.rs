@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
+
 use super::{BrokerObserver, sorted_groups};
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::coordinator::groups::description::GroupType;
@@ -61,7 +63,7 @@ impl BrokerObserver {
         let state = self.observed.state.upgrade()?;
         let producer_id = state.topics.by_name(topic)?.partition(partition)?.oldest_open_producer()?;
         state.transactions.shards().find_map(|shard| {
-            let all = shard.ask(|core, _| core.list(crate::clock::now_ms())).ok()?;
+            let all = shard.ask(|core, _| core.list(now_ms())).ok()?;
             all.into_iter().find(|listed| listed.producer_id == producer_id).map(|listed| listed.transactional_id)
         })
     }

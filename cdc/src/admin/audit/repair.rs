@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use pillion_trace_context::causes;
+use pillion_trace_context::clock::now_ms;
 
 use super::entries::{Id, Place};
 use super::report::Audit;
@@ -109,7 +109,7 @@ impl<'a> Repair<'a> {
         let layout = with_schemas(self.context.control.client(), self.context.config, &table.relation, layout).await?;
         let mut rows = table.rows(self.context.control.client(), &select(table, batch)).await?;
         // With its original time, an old event might be deleted by retention at once.
-        let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        let now_ms = now_ms();
         let mut sent = Vec::new();
         while let Some(cells) = rows.next().await? {
             let (leading, row) = cells.split_at(PLACE_COLUMNS.len());

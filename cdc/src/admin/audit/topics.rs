@@ -1,9 +1,9 @@
 //! Reads the ids of committed records from the outbox's topics and the dead-letter topic.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use pillion_client::{Admin, AdminError, ConfigResource, ConsumedRecord, ErrorCode, Offset};
+use pillion_trace_context::clock::now_ms;
 
 use super::entries::{DEAD_LETTERS, Id, Key, Record, TopicNames};
 use super::evidence::TopicLog;
@@ -78,7 +78,7 @@ async fn extent<'a>(context: Context<'_>, name: &'a str, number: u32) -> Result<
     };
     let has_commit_times = number == DEAD_LETTERS || context.config.router.event_timestamp.is_none();
     let limit = |name: &str| settings.get(name)?.parse::<i64>().ok();
-    let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+    let now_ms = now_ms();
     log.expiry = limit("retention.ms").map(|ms| if ms < 0 { 0 } else { (now_ms - ms).saturating_mul(1000) });
     log.may_expire_early = !has_commit_times || limit("retention.bytes").is_some_and(|bytes| bytes >= 0);
     Ok(Extent { name, number, partitions, log, has_commit_times })

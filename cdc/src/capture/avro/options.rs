@@ -22,12 +22,6 @@ impl Credentials {
         Credentials(format!("Basic {}", STANDARD.encode(user_info)))
     }
 
-    /// The user and the password.
-    pub(crate) fn pair(&self) -> Option<(String, String)> {
-        let text = String::from_utf8(STANDARD.decode(self.0.strip_prefix("Basic ")?).ok()?).ok()?;
-        text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
-    }
-
     /// The value of the `Authorization` header.
     pub(crate) fn header(&self) -> &str {
         &self.0
@@ -66,10 +60,8 @@ impl RegistryServer {
 
 /// Whether `text` is a host with an optional port.
 fn is_authority(text: &str) -> bool {
-    match text.rsplit_once(':') {
-        Some((host, port)) if !text.ends_with(']') => !host.is_empty() && port.parse::<u16>().is_ok(),
-        _ => !text.is_empty(),
-    }
+    let lacks_port = text.ends_with(']') || !text.contains(':');
+    if lacks_port { !text.is_empty() } else { pillion_settings::address::valid_port(text).is_some() }
 }
 
 /// How to reach the schema registry.

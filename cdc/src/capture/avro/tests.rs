@@ -61,7 +61,7 @@ fn envelope() -> Schema {
 fn encoded(schema: &Schema, value: &Value<'_>) -> Result<String, MismatchError> {
     let mut bytes = Vec::new();
     AvroEncoder::new(schema).encode_datum(value, &mut bytes)?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use pillion_settings::Kind::{Boolean, List, Long, Text};
-use pillion_settings::{Description, Parser, Setting, Table, boolean, choice_in_any_case as any_case};
-use pillion_settings::{field, number, password, text};
+use pillion_settings::{
+    Description, Form, Parser, Setting, Table, boolean, choice_in_any_case as any_case, field, number, password, text,
+};
 
 use super::{CaptureOptions, DeleteHandling};
 use crate::capture::metadata::Metadata;
@@ -25,36 +26,36 @@ type Row = Setting<CaptureOptions, OptionError>;
 pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [vec![
     Row::new("capture", any_case(&[("outbox", false), ("tables", true)]), "outbox", field!(is_enabled),
         "whether to publish the rows of an outbox, or the changes of ordinary tables"),
-    Row::custom("table.exclude.list", list(PATTERNS),
+    Row::custom("table.exclude.list", patterns(PATTERNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.tables.exclude = list),
         "the tables to remove from those that table.include.list selects"),
-    Row::custom("schema.include.list", list(PATTERNS),
+    Row::custom("schema.include.list", patterns(PATTERNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.schemas.include = list),
         "the only schemas whose tables are captured"),
-    Row::custom("schema.exclude.list", list(PATTERNS),
+    Row::custom("schema.exclude.list", patterns(PATTERNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.schemas.exclude = list),
         "the schemas whose tables are not captured"),
-    Row::custom("column.include.list", list(COLUMNS),
+    Row::custom("column.include.list", patterns(COLUMNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.columns.include = list),
         "the only columns that values contain"),
-    Row::custom("column.exclude.list", list(COLUMNS),
+    Row::custom("column.exclude.list", patterns(COLUMNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.columns.exclude = list),
         "the columns that values omit"),
-    Row::custom("column.text.list", list(COLUMNS),
+    Row::custom("column.text.list", patterns(COLUMNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.text_columns = list),
         "the columns that are published as PostgreSQL's text, which holds any value, such as NaN or an array of several dimensions"),
-    Row::custom("column.propagate.source.type", list(COLUMNS),
+    Row::custom("column.propagate.source.type", patterns(COLUMNS),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.source_types.columns = list),
         "the columns whose schemas name their PostgreSQL type, length and scale, from which a sink creates its columns"),
-    Row::custom("datatype.propagate.source.type", list("comma-separated regular expressions for schema.table.type"),
+    Row::custom("datatype.propagate.source.type", patterns("comma-separated regular expressions for schema.table.type"),
         "", |options, name, list| Pattern::list(name, &list).map(|list| options.source_types.types = list),
         "the same, for all columns of these types"),
-    Row::checked("column.mask.with.N.chars", list(COLUMNS), "", "the columns whose values are replaced by N asterisks"),
-    Row::checked("column.mask.hash.v2.ALGORITHM.with.salt.SALT", list(COLUMNS), "",
+    Row::checked("column.mask.with.N.chars", patterns(COLUMNS), "", "the columns whose values are replaced by N asterisks"),
+    Row::checked("column.mask.hash.v2.ALGORITHM.with.salt.SALT", patterns(COLUMNS), "",
         "the columns whose values are replaced by a salted hash, such as SHA-256; the salt is never printed, and keeps its letter case in a variable's name"),
-    Row::checked("column.truncate.to.N.chars", list(COLUMNS), "",
+    Row::checked("column.truncate.to.N.chars", patterns(COLUMNS), "",
         "the columns whose values are truncated to N characters"),
-    Row::custom("message.key.columns", text("schema.table:column,column with semicolons between tables").verbatim(),
+    Row::custom("message.key.columns", text("schema.table:column,column with semicolons between tables").verbatim().form(Form::List(';')),
         "", |options, name, list| key_patterns(name, &list).map(|list| options.key_patterns = list),
         "the columns of the record key; default: the primary key"),
 ], snapshot::SETTINGS.nested(field!(snapshot)), vec![
@@ -128,7 +129,7 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
         "the credentials for the schema registry"),
     Row::custom("basic.auth.credentials.source", text("URL or USER_INFO"), "", set_registry,
         "Confluent's choice of credentials; it has no effect, because basic.auth.user.info always takes precedence"),
-    Row::custom("schema.registry.ssl.ca.location", text("a PEM file"), "", set_registry,
+    Row::custom("schema.registry.ssl.ca.location", text("a PEM file").form(Form::Path), "", set_registry,
         "the CA certificates of the schema registry; default: the system's"),
     Row::custom("auto.register.schemas", text("true or false").kind(Boolean), "true", set_registry,
         "whether to register new schemas; if false, they are only looked up"),
@@ -157,6 +158,10 @@ fn set_registry(options: &mut CaptureOptions, name: &'static str, value: String)
 
 fn list(expected: &str) -> Parser<String> {
     text(expected).kind(List).verbatim()
+}
+
+fn patterns(expected: &str) -> Parser<String> {
+    list(expected).form(Form::Patterns)
 }
 
 fn topic_part() -> Parser<String> {

@@ -1,9 +1,9 @@
 //! Reads the recent records of a topic, and finds out how far back it is complete.
 
 use std::collections::BTreeMap;
-use std::time::UNIX_EPOCH;
 
 use pillion_client::{ConfigResource, ConsumedRecord, Offset};
+use pillion_trace_context::clock::now_ms;
 
 use super::Attempt;
 use super::error::Result;
@@ -57,7 +57,7 @@ pub(super) async fn read(
     let limit = |name: &str| settings.get(name)?.parse::<i64>().ok().filter(|limit| *limit >= 0);
     let (extent, firsts) =
         (Extent::of(client, topic).await?, client.admin().list_offsets(topic, Offset::Timestamp(0)).await?);
-    let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+    let now_ms = now_ms();
     let expiry_ms =
         if limit("retention.bytes").is_none() { now_ms - limit("retention.ms").unwrap_or(0) } else { now_ms };
     let retained_ms = |partition| match firsts.iter().find(|it| it.partition == partition && it.offset.is_some()) {

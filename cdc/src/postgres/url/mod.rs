@@ -23,7 +23,6 @@ mod files;
 mod hosts;
 mod ignored;
 mod parameters;
-mod pasted;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -97,6 +96,13 @@ pub fn log_url_warnings(url: &PostgresUrl) {
     url.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
 }
 
+/// A warning if `password` is a console's placeholder, such as `[YOUR-PASSWORD]` or `{your_password}`.
+fn placeholder_warning(password: &str) -> Option<String> {
+    let inner = password.strip_prefix(['[', '{', '<'])?.strip_suffix([']', '}', '>'])?;
+    let warning = "the password in the PostgreSQL URL looks like a placeholder; replace it, including its brackets";
+    inner.to_ascii_lowercase().ends_with("password").then(|| warning.to_owned())
+}
+
 /// The error for an invalid part. `message` must not repeat text that could belong to a password.
 fn invalid(message: impl Into<String>) -> PostgresUrlError {
     SettingsError::Invalid(message.into()).into()
@@ -104,9 +110,9 @@ fn invalid(message: impl Into<String>) -> PostgresUrlError {
 
 impl PostgresUrl {
     fn parse(text: &str, environment: Environment<'_>) -> Result<PostgresUrl, PostgresUrlError> {
-        let parts = syntax::split(text).map_err(|error| pasted::correction(text).map_or(error, invalid))?;
+        let parts = syntax::split(text)?;
         let dialect::Translation { mut parameters, mut warnings } = dialect::translate(parts)?;
-        warnings.extend(parameters.get("password").and_then(pasted::placeholder_warning));
+        warnings.extend(parameters.get("password").and_then(placeholder_warning));
         let uses_environment =
             parameters.choice("use_environment", &[("true", true), ("false", false)])? != Some(false);
         let environment = if uses_environment { environment } else { &|_: &str| None };

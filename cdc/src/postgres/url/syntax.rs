@@ -142,6 +142,10 @@ fn keywords(text: &str) -> Result<Vec<Pair>, PostgresUrlError> {
     let mut rest = text;
     while !rest.is_empty() {
         let (name, after) = rest.split_at(rest.find(|c: char| c == '=' || c.is_whitespace()).unwrap_or(rest.len()));
+        if !is_known(name) && named.is_empty() && !name.is_empty() && printable(name) == name {
+            let expected = "expected postgresql://user:password@host:port/database, or name=value pairs";
+            return Err(invalid(format!("the parameter {name} is unknown; {expected}")));
+        }
         if !is_known(name) {
             return Err(unknown(name, &named));
         }

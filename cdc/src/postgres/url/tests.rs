@@ -244,23 +244,25 @@ fn the_connection_strings_of_hosted_services_are_accepted() {
 }
 
 #[test]
-fn other_text_from_a_services_console_is_refused_with_the_correction() {
-    for (text, expected) in [
-        ("psql 'postgresql://me:s3cr3t@db/shop?sslmode=require'", "psql command"),
-        ("psql \"host=db user=me password=s3cr3t\"", "psql command"),
-        ("psql -h db -p 5432 -d shop -U me", "psql command"),
-        ("DATABASE_URL=\"postgresql://me:s3cr3t@db/shop\"", "assigns a variable"),
-        ("export PGHOST=db\nexport PGPASSWORD=s3cr3t", "assigns a variable"),
-        ("Server=db;Database=shop;Port=5432;User Id=me;Password=s3cr3t;Ssl Mode=Require;", ".NET"),
-        ("User Id=me;Password=s3cr3t;Server=db", ".NET"),
-        (r#"{"username":"me","password":"s3cr3t","host":"db"}"#, "JSON"),
-        ("acme:us-east1:db", "host=/cloudsql/"),
-        ("postgresql+pg8000://me:s3cr3t@/shop?unix_sock=/cloudsql/a:b:c/.s.PGSQL.5432", "host=/cloudsql/"),
-        ("shop.abc.rds.test:5432", "expected postgresql://"),
+fn other_text_from_a_services_console_is_refused_without_its_password() {
+    for text in [
+        "psql 'postgresql://me:s3cr3t@db/shop?sslmode=require'",
+        "psql \"host=db user=me password=s3cr3t\"",
+        "psql -h db -p 5432 -d shop -U me",
+        "DATABASE_URL=\"postgresql://me:s3cr3t@db/shop\"",
+        "export PGHOST=db\nexport PGPASSWORD=s3cr3t",
+        "Server=db;Database=shop;Port=5432;User Id=me;Password=s3cr3t;Ssl Mode=Require;",
+        "User Id=me;Password=s3cr3t;Server=db",
+        r#"{"username":"me","password":"s3cr3t","host":"db"}"#,
+        "acme:us-east1:db",
+        "shop.abc.rds.test:5432",
     ] {
         let message = parse(text).unwrap_err().to_string();
-        assert!(message.contains(expected) && !message.contains("s3cr3t"), "{text}: {message}");
+        assert!(message.contains("expected postgresql://") && !message.contains("s3cr3t"), "{text}: {message}");
     }
+    let message =
+        parse("postgresql+pg8000://me:s3cr3t@/shop?unix_sock=/cloudsql/a:b:c/.s.PGSQL.5432").unwrap_err().to_string();
+    assert!(message.contains("host=/cloudsql/") && !message.contains("s3cr3t"), "{message}");
 }
 
 #[test]

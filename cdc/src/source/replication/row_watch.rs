@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use pillion_trace_context::clock::now_ms;
 use tokio::time::{Instant, sleep_until};
 
 use crate::catalog::Catalog;
@@ -117,7 +118,7 @@ impl RowWatch {
         if is_known() {
             let note = DatabaseNote::EventsWithoutRows;
             if matches!(note.load(control, &connector.slot).await, Ok(0)) {
-                note.store(control, &connector.slot, UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64).await;
+                note.store(control, &connector.slot, now_ms()).await;
                 tracing::info!(
                     "the service emits logical messages or deletes outbox rows, so backups now keep a copy of the slot"
                 );

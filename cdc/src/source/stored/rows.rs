@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream};
 
 use crate::postgres::pgoutput::{Cell, RowBudget};
-use crate::postgres::{Charset, Client, ControlError, charset};
+use crate::postgres::{Charset, Client, ControlError};
 
 /// A query's rows on their way. The server sends no more than is taken: what waits, waits there and in the socket.
 /// Dropping it leaves rows in the connection, which is then of no use.
@@ -74,7 +74,7 @@ fn cells(row: &SimpleQueryRow) -> Vec<Cell> {
 
 /// The values of a row that was selected as hexadecimal bytes in the database's encoding.
 fn converted_cells(row: &SimpleQueryRow, charset: &Charset) -> Vec<Cell> {
-    let bytes = |index: usize| charset::from_hex(row.get(index)?.as_bytes());
+    let bytes = |index: usize| hex::decode(row.get(index)?).ok();
     let mut cells: Vec<Cell> =
         (0..row.len()).map(|index| bytes(index).map_or(Cell::Null, |bytes| Cell::Text(bytes.into()))).collect();
     charset.convert_row(&mut cells);

@@ -89,12 +89,19 @@ impl Endpoint {
     async fn request(&self, timeout: Duration) -> Result<Vec<u8>, TokenError> {
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
-        let credentials = (self.client_id.as_str(), self.client_secret.expose());
+        let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let tls = match &self.tls {
             Some(tls) => Some((*tls.renewed().await).clone()),
             None => None,
         };
-        let response = http_client::post_form(self.url.expose(), credentials, &fields, tls, timeout, BYTES_MAX).await;
+        let response = http_client::request(tls, timeout, BYTES_MAX, |client| {
+            let request = client.post(self.url.expose()).basic_auth(&self.client_id, Some(self.client_secret.expose()));
+            request
+                .header("accept", http_client::JSON)
+                .header("content-type", "application/x-www-form-urlencoded")
+                .body(form)
+        })
+        .await;
         let response = response.map_err(|error| match TlsFailure::find(&error) {
             Some(failure) if failure.is_untrusted() => {
                 let reason = "its certificate is not trusted; set https.ca.location to its CA certificate";

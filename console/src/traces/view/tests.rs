@@ -30,7 +30,7 @@ fn shown_within(spans: impl IntoIterator<Item = (&'static str, Span)>, bytes_max
     for (service, span) in spans {
         traces.shared.store.lock().add(ID, StoredSpan::new(&service.into(), &span).unwrap());
     }
-    serde_json::from_str(&trace(&traces, &hex(&ID), bytes_max).unwrap()).unwrap()
+    serde_json::from_str(&trace(&traces, &hex::encode(ID), bytes_max).unwrap()).unwrap()
 }
 
 #[test]

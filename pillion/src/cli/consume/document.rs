@@ -31,7 +31,7 @@ fn text(bytes: Option<&[u8]>) -> Value {
     let Some(bytes) = bytes else { return Value::Null };
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::from(text),
-        Err(_) => json!({ "hex": hexadecimal(bytes) }),
+        Err(_) => json!({ "hex": hex::encode(bytes) }),
     }
 }
 
@@ -94,14 +94,10 @@ fn write_line(out: &mut impl Write, bytes: Option<&[u8]>) -> io::Result<()> {
         Some(text) if std::str::from_utf8(text).is_ok() => write_escaped(out, text, &[])?,
         Some(bytes) => {
             write!(out, "0x")?;
-            bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
+            bytes.chunks(4096).try_for_each(|chunk| out.write_all(hex::encode(chunk).as_bytes()))?;
         }
     }
     writeln!(out)
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ fn bytes(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "null".to_owned() };
     match std::str::from_utf8(bytes) {
         Ok(text) => format!("\"{}\"", text.escape_debug()),
-        Err(_) => bytes.iter().fold("0x".to_owned(), |hex, byte| hex + &format!("{byte:02x}")),
+        Err(_) => format!("0x{}", hex::encode(bytes)),
     }
 }
 

@@ -18,7 +18,7 @@ use serde_json::json;
 use crate::cli::exposure::warn_of_exposure;
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::process::{self, Kind};
-use crate::cli::text::{escaped, without_library_terms};
+use crate::cli::text::escaped;
 use crate::config::{POSTGRES_URL, Parts};
 
 /// The longest that the checks may delay a command which only prints the SQL.
@@ -224,7 +224,7 @@ async fn notes_on_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result
         Ok(Err(error)) => vec![format!("{:#}. The database was not checked", anyhow::Error::new(error))],
         Err(_) => vec![format!("{} did not respond. The database was not checked", config.postgres)],
     };
-    let lines = warnings.iter().map(|warning| format!("warning: {}\n", escaped(&without_library_terms(warning))));
+    let lines = warnings.iter().map(|warning| format!("warning: {}\n", escaped(&warning.to_owned())));
     Ok(lines.collect::<String>() + "Nothing was changed. Add --apply to run this SQL.\n")
 }
 

@@ -15,7 +15,7 @@ use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::dead_letter::open_letters;
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
-use crate::cli::text::{row, size, without_library_terms, write_columns};
+use crate::cli::text::{row, size, write_columns};
 
 /// Show the replication slot, lag, retained WAL, progress and dead letters
 #[derive(Debug, Args)]
@@ -121,7 +121,7 @@ fn lines(one: &Chosen, health: &Health, open: Option<u64>) -> Vec<Vec<String>> {
                 ),
             ]));
         }
-        Err(reason) => lines.push(row(["broker", "unavailable", &without_library_terms(reason)])),
+        Err(reason) => lines.push(row(["broker", "unavailable", &reason.to_owned()])),
     }
     for TableHealth { table, rows, bytes, partitions } in &health.tables {
         let rows = rows.map_or("not analysed yet".to_owned(), |rows| format!("about {rows} rows"));

@@ -241,10 +241,7 @@ impl Profile {
     fn check(&self) -> Result<()> {
         let (name, servers) = (&self.name, self.bootstrap());
         ensure!(!servers.is_empty(), "profile {name} has no {BOOTSTRAP_SERVERS}; give the address with -b HOST:PORT");
-        let has_port = |server: &str| {
-            let parts = server.rsplit_once(':').filter(|(host, _)| !host.is_empty() && !host.contains([' ', '/', ';']));
-            parts.is_some_and(|(_, port)| port.parse::<u16>().is_ok_and(|port| port > 0))
-        };
+        let has_port = |server: &str| pillion_settings::address::valid_port(server).is_some_and(|port| port > 0);
         ensure!(servers.split(',').all(has_port), "profile {name}: expected HOST:PORT addresses, separated by commas");
         self.security().map(drop)
     }

@@ -73,7 +73,7 @@ impl Setup<'_> {
     pub(super) fn variables(&self) -> String {
         let settings = self.server_settings(self.directory);
         let assignment = |(key, value): (&str, &str)| {
-            format!("PILLION_{}={}\n", key.replace('.', "_").to_uppercase(), super::shell_word(value))
+            format!("PILLION_{}={}\n", key.replace('.', "_").to_uppercase(), pillion_cdc::shell_quoted(value))
         };
         settings.lines().filter_map(|line| line.split_once('=')).map(assignment).collect()
     }

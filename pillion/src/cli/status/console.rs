@@ -154,14 +154,13 @@ impl ConsoleAccess {
     /// Sends a GET request, or a POST with `body`. The password is sent only on request, and only over TLS or loopback.
     pub(in crate::cli) async fn send(&self, path: &str, body: Option<&str>, timeout: Duration) -> Option<HttpAnswer> {
         let address = self.address.as_ref()?;
-        let answer =
-            http_exchange::to_console(address, path, body, &SecurityConfig::default(), false, timeout).await.ok()?;
+        let answer = http_exchange::send(address, path, body, timeout).await.ok()?;
         let is_tls = match answer.status {
             UPGRADE_REQUIRED => true,
             UNAUTHORIZED if is_loopback(address) => false,
             _ => return Some(answer),
         };
-        http_exchange::to_console(address, path, body, self.security.as_ref()?, is_tls, timeout).await.ok()
+        http_exchange::send_secured(address, path, body, self.security.as_ref()?, is_tls, timeout).await.ok()
     }
 }
 

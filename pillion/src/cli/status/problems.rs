@@ -4,18 +4,18 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use pillion_backup::now_ms;
 use pillion_broker::losses;
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_console::problems::{Problem, Subject, codes, commands, of_empty_directory, of_loss};
+use pillion_trace_context::clock::now_ms;
 
 use super::condition;
 use super::console::{Overview, is_database};
 use super::look::Look;
 use crate::backups::empty;
 use crate::cli::configured::Configured;
-use crate::cli::text::{counted, escaped, without_library_terms};
+use crate::cli::text::{counted, escaped};
 use crate::config::Process;
 use crate::http_exchange;
 
@@ -44,7 +44,7 @@ impl Report {
         let meta = crate::config::read_text(&process.data_directory.join("meta.properties")).unwrap_or_default();
         let broker = report.overview.as_ref().and_then(|it| it.broker.as_ref());
         // An idle sidecar has neither a broker nor parts.
-        let mut listed = report.overview.iter().flat_map(|it| it.problems.iter().flatten());
+        let mut listed = report.overview.iter().flat_map(|it| &it.problems);
         let is_idle = listed.any(|problem| problem.code == codes::SIDECAR_IDLE.name);
         let is_own = is_idle
             || broker.is_some_and(|broker| meta.contains(&broker.cluster_id))
@@ -55,7 +55,10 @@ impl Report {
         if !is_own {
             report.overview = None;
         }
-        report.problems = report.overview.as_ref().map_or_else(|| stored_losses(&process.data_directory), of_console);
+        report.problems = report
+            .overview
+            .as_ref()
+            .map_or_else(|| stored_losses(&process.data_directory), |console| console.problems.clone());
         let empty = if is_own { None } else { empty::reason(&process.data_directory).map(of_empty_directory) };
         let verdict = if is_hidden && !is_idle { public_verdict(process).await } else { None };
         report.awaits_restore = empty.is_some() && verdict.is_some();
@@ -112,7 +115,7 @@ impl Report {
 /// Stands in for a list that cannot be read, so that it is not taken for an empty one.
 async fn public_verdict(process: &Process) -> Option<Problem> {
     let address = process.console.as_ref().or(process.probes.as_ref())?;
-    let is_critical = match http_exchange::get(address, "/problemz", Duration::from_secs(2)).await.ok()?.status {
+    let is_critical = match http_exchange::send(address, "/problemz", None, Duration::from_secs(2)).await.ok()?.status {
         200 => false,
         503 => true,
         _ => return None,
@@ -169,7 +172,7 @@ pub(super) fn write(out: &mut impl Write, problems: &[Problem]) -> io::Result<()
     }
     for problem in problems {
         // An error may end with a list of causes. Other line breaks stay escaped.
-        let text = without_library_terms(&commands::with_files(&format!("{problem} [{}]", problem.code)));
+        let text = commands::with_files(&format!("{problem} [{}]", problem.code));
         writeln!(
             out,
             "{:9} {}",
@@ -187,17 +190,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn consoles_of_earlier_and_later_releases_are_understood() {
-        let paused = json!({ "reason": "row 1\u{1b}[2J", "sinceMs": 0, "attempts": 1 });
-        let mut overview = json!({ "version": "1", "connectors": [{ "name": "a", "state": "stopped", "published": 0, "paused": paused }] });
-        let shown = |overview| {
-            let mut out = Vec::new();
-            write(&mut out, &&serde_json::from_value(overview).unwrap().problems.clone()).unwrap();
-            String::from_utf8(out).unwrap()
-        };
-        let text = shown(overview.clone());
-        assert!(text.contains("critical  connector a: failed: row 1") && !text.contains('\u{1b}'), "{text}");
-        overview["problems"] = json!([{ "code": "new", "severity": "warning", "subject": { "kind": "k" }, "summary": "s", "detail": "d", "fix": "F." }]);
-        assert_eq!(shown(overview), "\n1 problem\nwarning   k: s: d. F. [new]\n");
+    fn a_consoles_problem_is_printed_without_control_characters() {
+        let problem = json!({ "code": "new", "severity": "warning", "subject": { "kind": "k" }, "summary": "s", "detail": "d\u{1b}[2J", "fix": "F." });
+        let mut out = Vec::new();
+        write(&mut out, &[serde_json::from_value(problem).unwrap()]).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        assert!(text.starts_with("\n1 problem\nwarning   k: s: d") && text.ends_with(". F. [new]\n"), "{text}");
+        assert!(!text.contains('\u{1b}'), "{text}");
     }
 }

@@ -16,7 +16,7 @@ use super::CommonFlags;
 use super::event_types::{advice, write as write_types};
 use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::status::condition;
-use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
+use crate::cli::text::{counted, row, write_columns, write_json};
 use crate::config::Process;
 
 /// The age from which an event suggests that no worker runs.
@@ -120,8 +120,7 @@ impl Inspection {
 
     fn observed(&self) -> Vec<(&'static str, Verdict, String)> {
         let SubscriptionConfig { name, table, pending_max, .. } = &self.config;
-        let failed =
-            |check, error: &SubscriptionError| (check, Verdict::Failed, without_library_terms(&error.to_string()));
+        let failed = |check, error: &SubscriptionError| (check, Verdict::Failed, error.to_string());
         let queue = match &self.queue {
             Ok(queue) => queue,
             Err(error) => return vec![failed("table", error)],

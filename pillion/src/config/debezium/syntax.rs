@@ -12,11 +12,6 @@ pub(in crate::config) fn is_properties(text: &str) -> bool {
     java_properties(text).flatten().any(|(key, _)| is_debezium(&key))
 }
 
-/// Whether a text, read as properties, names a connector's class.
-pub(in crate::config) fn names_connector_class(text: &str) -> bool {
-    java_properties(text).flatten().any(|(key, _)| key.trim_start_matches("debezium.source.") == "connector.class")
-}
-
 /// Reads the body of `POST /connectors` or `GET /connectors/NAME`, which wraps the keys in `config`, or that of
 /// `PUT /connectors/NAME/config`, which does not.
 ///

@@ -48,16 +48,9 @@ fn every_duration_takes_the_usual_units_and_names_the_cause_of_a_refusal() {
     let mut count = 0;
     for (key, _) in all_keys() {
         let Some((_, per_hour)) = units.iter().find(|(suffix, _)| key.ends_with(suffix)) else { continue };
-        for (typed, hours) in [
-            ("7d", 168),
-            ("7D", 168),
-            ("7 Days", 168),
-            (" 2H ", 2),
-            ("1.5d", 36),
-            ("1w", 168),
-            ("P1D", 24),
-            ("60min", 1),
-        ] {
+        for (typed, hours) in
+            [("7d", 168), ("7D", 168), ("7 Days", 168), (" 2H ", 2), ("1w", 168), ("P1D", 24), ("60min", 1)]
+        {
             assert_eq!(meaning(&key, &format!("'{typed}'")), Ok((hours * per_hour).to_string()), "{key} = {typed}");
         }
         for (typed, cause) in [
@@ -69,6 +62,7 @@ fn every_duration_takes_the_usual_units_and_names_the_cause_of_a_refusal() {
             ("'forever'", "a duration with a unit"),
             ("'604,800'", "expected a whole number"),
             ("'1,440h'", "thousands or a fraction"),
+            ("'1.5d'", "such as 36h"),
             ("'1us'", "a duration in whole"),
             ("['1d', '2d']", "one value, not a list"),
             ("7d", "must be quoted"),
@@ -88,7 +82,8 @@ fn every_list_takes_an_array_and_no_other_setting_does() {
         let array = meaning(&key, "['a:1', 'b:2']");
         if kind == Kind::List {
             assert_eq!(array.as_deref(), Ok("a:1,b:2"), "{key}");
-            assert_eq!(meaning(&key, r#"'["a:1", "b:2"]'"#), array, "{key}, as a variable would have it");
+            assert!(meaning(&key, r#"'["a:1", "b:2"]'"#).unwrap_err().contains("only a TOML file"), "{key}");
+            assert!(meaning(&key, r#""a:1\nb:2""#).unwrap_err().contains("a line break"), "{key}");
             assert_eq!(meaning(&key, "'''\n  a:1,\n  b:2\n'''"), array, "{key}, on several lines");
         } else if let Ok(joined) = array {
             text_lists.push(format!("{key}={joined}"));
@@ -115,31 +110,40 @@ fn every_list_takes_an_array_and_no_other_setting_does() {
 }
 
 #[test]
-fn other_separators_and_spellings_mean_what_they_seem_to() {
+fn a_list_keeps_the_characters_of_its_entries() {
     for (key, typed, expected) in [
-        ("bootstrap.servers", "'a b:1'", "a:9092,b:1"),
-        ("bootstrap.servers", "'a:1;b:1'", "a:1,b:1"),
-        ("log.level", "'info; pillion_cdc=debug'", "info,pillion_cdc=debug"),
-        ("table.exclude.list", "'public.a;public.b'", "public.a,public.b"),
         ("table.exclude.list", r"'public.a\;b'", r"public.a\;b"),
         ("table.exclude.list", "'[ab]'", "[ab]"),
         ("column.mask.with.3.chars", "['s.t.a', 's.t.b']", "s.t.a,s.t.b"),
         ("topic.creation.g.include", "['a', 'b']", "a,b"),
         ("topic.creation.g.cleanup.policy", "['compact', 'delete']", "compact,delete"),
         ("listener.name.a.sasl.enabled.mechanisms", "['PLAIN', 'OAUTHBEARER']", "PLAIN,OAUTHBEARER"),
-        ("message.key.columns", "'public.a:x,y,public.b:z'", "public.a:x,y;public.b:z"),
         ("message.key.columns", "'public.a:x, y; public.b:z'", "public.a:x, y; public.b:z"),
-        ("message.key.columns", r"'public\.a:x,public\.b:z'", r"public\.a:x;public\.b:z"),
-        ("message.key.columns", "['public.a:x', 'y', '.*b:z']", "public.a:x,y;.*b:z"),
         ("column.exclude.list", "'public.a.[^;]*x'", "public.a.[^;]*x"),
-        ("table.exclude.list", r#""a\n# b\nc""#, "a,c"),
-        ("table.exclude.list", r#""a, # one\nc""#, "a,c"),
-        ("column.include.list", r##""# a\n# b""##, "#"),
-        ("super.users", r#""User:CN=a,O=b\nUser:c""#, "User:CN=a,O=b;User:c"),
         ("sasl.oauthbearer.token.command", r#"['sign', "it's a\\b"]"#, r"'sign' 'it\'s a\\b'"),
         ("slot.name", "['a']", "a"),
     ] {
         assert_eq!(meaning(key, typed).as_deref(), Ok(expected), "{key} = {typed}");
+    }
+}
+
+#[test]
+fn another_separator_or_a_comment_is_refused() {
+    for (key, typed, cause) in [
+        ("bootstrap.servers", "'a b:1'", "with commas"),
+        ("bootstrap.servers", "'a:1;b:1'", "with commas"),
+        ("log.level", "'info; pillion_cdc=debug'", "with commas"),
+        ("table.exclude.list", "'public.a;public.b'", "with commas"),
+        ("column.mask.with.3.chars", "'s.t.a;s.t.b'", "with commas"),
+        ("topic.creation.g.exclude", "'a;b'", "with commas"),
+        ("message.key.columns", "'public.a:x,y,public.b:z'", "a semicolon between tables"),
+        ("table.exclude.list", r#""a\n# b\nc""#, "a line break"),
+        ("table.exclude.list", "'a, # one'", "cannot have comments"),
+        ("subscription.s.topics.pattern", "'a# or b'", "cannot have comments"),
+        ("super.users", r#""User:CN=a,O=b\nUser:c""#, "use semicolons"),
+    ] {
+        let problem = meaning(key, typed).unwrap_err();
+        assert!(problem.contains(cause), "{key} = {typed}: {problem}");
     }
 }
 
@@ -149,13 +153,8 @@ fn a_list_of_topic_patterns_selects_the_topics_of_each() {
         r"['outbox\.event\.order', 'outbox.event.pay.{1,9}']",
         "'outbox.event.order, outbox.event.payment'",
         "'outbox.event.order | outbox.event.payment'",
-        "'outbox.event.order;outbox.event.[p,]ayment'",
-        "'''\noutbox.event.order\noutbox.event.payment\n'''",
-        r#""outbox.event.order\n# outbox.event.other\noutbox.event.payment""#,
-        r#""outbox.event.order\t# (or, outbox.event.other)\noutbox.event.payment""#,
-        r#""outbox.event.order# first\noutbox.event.payment;# not outbox.event.other""#,
+        "'outbox.event.order;outbox.event.payment'",
         r#""(?x) outbox.event.order # first\n| outbox.event.payment # last""#,
-        "['outbox.event.order', '#outbox.event.other', 'outbox.event.payment']",
         "'(?i)OUTBOX.event.(order|x),outbox.event.PAYMENT'",
     ] {
         let all = read(&format!("{SUBSCRIPTION}\nsubscription.s.topics.pattern = {typed}")).unwrap();
@@ -171,7 +170,7 @@ fn a_refusal_names_its_cause() {
         ("log.level = 0.4.0", "line 3, column 16"),
         ("deduplicate.retention.ms = '60d'", "move it into a section [subscription.NAME]"),
         ("connector.c.topics.pattern = 'a'", "move it into a section [subscription.NAME]"),
-        (r#"subscription.s.topics.pattern = "a\.b""#, "put the value in single quotes"),
+        (r#"subscription.s.topics.pattern = "a\.b""#, "line 3, column"),
         ("outbox.retention.ms = '1y'", "such as 30d or 365d"),
         ("declared.topics = 'a b'", "a list of distinct topics"),
     ] {

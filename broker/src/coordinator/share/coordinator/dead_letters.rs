@@ -8,6 +8,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{
     BatchBuilder, BatchHeader, Compression, FieldLimits, HEADER_BYTES, Record, RecordHeader, RecordStream,
     RecordsError, StreamLimits, StreamedRecord, TimestampType,
@@ -227,7 +228,7 @@ impl<'a> DeadLetters<'a> {
             value: Some(value.into()),
         };
         let headers = kept.cloned().chain(context.map(header)).collect();
-        Record { timestamp: crate::clock::now_ms(), headers, ..Record::default() }
+        Record { timestamp: now_ms(), headers, ..Record::default() }
     }
 
     fn flush(&mut self) -> Result<(), DeadLetterError> {
@@ -237,7 +238,7 @@ impl<'a> DeadLetters<'a> {
         let mut batch = std::mem::replace(&mut self.batch, BatchBuilder::new(Compression::None)).build(None)?;
         let mut header = BatchHeader::parse(&batch)?;
         if self.target.config.timestamp_type() == TimestampType::LogAppendTime {
-            (header, batch) = header.with_append_time(crate::clock::now_ms()).seal(&batch[HEADER_BYTES..]);
+            (header, batch) = header.with_append_time(now_ms()).seal(&batch[HEADER_BYTES..]);
         }
         self.written.next_offset = self.written.partition.append(&batch, header)?.next_offset;
         self.written.last_source_offset = self.last_in_batch;

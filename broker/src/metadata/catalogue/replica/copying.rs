@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
+
 use super::CatalogueReplica;
-use crate::clock::now_ms;
 use crate::metadata::catalogue::CatalogueError;
 use crate::metadata::catalogue::applied::Applied;
 use crate::partition::{

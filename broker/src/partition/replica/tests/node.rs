@@ -8,6 +8,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::records::{
     BatchBuilder, BatchHeader, BatchProducer, Compression, EndTransactionMarker, Record, read_batch,
 };
@@ -45,7 +46,7 @@ pub(super) fn batch(records: &[(u8, Option<u64>)], producer: Option<BatchProduce
     let mut builder = BatchBuilder::new(Compression::None);
     for (key, value) in records {
         let (key, value) = (Some(Bytes::from(vec![*key])), value.map(|value| Bytes::from(format!("{value:40}"))));
-        builder.push(&Record { timestamp: crate::clock::now_ms(), key, value, ..Record::default() });
+        builder.push(&Record { timestamp: now_ms(), key, value, ..Record::default() });
     }
     let batch = builder.build(producer).expect("builds");
     let header = BatchHeader::verify(&batch).expect("is whole");
@@ -122,7 +123,7 @@ impl Node {
         let root = Path::new(ROOT);
         disk.create_directory(root).expect("creates");
         journal::replay(&disk, root, is_clean, |_, _| Some(DIRECTORY.into())).expect("replays");
-        let checkpoints = Checkpoints::read(&disk, root, is_clean, crate::clock::now_ms()).expect("reads");
+        let checkpoints = Checkpoints::read(&disk, root, is_clean, now_ms()).expect("reads");
         let files = Arc::new(OpenFiles::new(Arc::new(disk.clone()), 64));
         let opening = checkpoints.opening("t", 0);
         let log =
@@ -252,13 +253,13 @@ impl Node {
     pub(super) fn maintain(&self) {
         let _ = self.partition.write_checkpoint();
         self.settle();
-        let is_due = self.partition.cleanable(crate::clock::now_ms()).is_some();
+        let is_due = self.partition.cleanable(now_ms()).is_some();
         if is_due {
             self.partition.expect_compaction();
         }
         if self.write_checkpoints().is_ok() {
             let _ = self.partition.remove_segments(0);
-            let _ = is_due && self.partition.compact(1 << 14, crate::clock::now_ms(), &AtomicBool::new(false)).is_ok();
+            let _ = is_due && self.partition.compact(1 << 14, now_ms(), &AtomicBool::new(false)).is_ok();
         }
         self.settle();
     }

@@ -147,7 +147,7 @@ impl<'a> Deletes<'a> {
         let (state, oid) = (snapshotter.state(), current.oid);
         let is_requested = state.stale().get(&oid).is_some_and(|stale| stale.0 == Cause::Request);
         current.sweep = Some(Sweep::start(Order {
-            config: ConnectorConfig::clone(&self.connector),
+            config: ConnectorConfig::clone(self.connector),
             url: self.url.clone(),
             layout,
             since: current.since,

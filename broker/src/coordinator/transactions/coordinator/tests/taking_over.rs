@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pillion_trace_context::clock::now_ms;
 use pillion_wire::ErrorCode;
 use pillion_wire::records::{BatchBuilder, BatchHeader, Compression};
 
@@ -23,7 +24,7 @@ fn value(state: TransactionState, epoch: i16, version: i16) -> TransactionValue 
         state,
         partitions: (0..3).map(|index| (Arc::from(ORDERS), index)).collect(),
         started_ms: 1,
-        updated_ms: crate::clock::now_ms(),
+        updated_ms: now_ms(),
         version,
         condition: None,
         unsynced: None,
