@@ -70,7 +70,6 @@ def deb(release: Release) -> Files:
     changelog = f"pillion ({version}) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- {MAINTAINER}  {date}\n"
     compressed = inside("man/man1", release.manuals) | {
         "doc/pillion/changelog": read("CHANGELOG.md"),
-        "doc/pillion/CHANGELOG.md": read("CHANGELOG.md"),
         "doc/pillion/changelog.Debian": changelog.encode(),
     }
     files = {
