@@ -149,7 +149,7 @@ impl List {
         let named = [(Topic, self.topic), (Group, self.group), (TransactionalId, self.transactional_id)];
         let resource =
             named.into_iter().find_map(|(kind, name)| Some(AclResource::new(kind, name?, AclPatternType::Match)));
-        let mut filter = AclFilter {
+        let filter = AclFilter {
             resource: resource.or_else(|| self.on_cluster.then(AclResource::cluster)),
             ..AclFilter::default()
         };
