@@ -113,6 +113,8 @@ impl Program {
             Self::Pillion(binary) => {
                 let durability = if durability == Durability::Synced { "sync" } else { "async" };
                 let pillion = Pillion::new("broker --data-dir").arg(folder.join("data")).args(["--listen", &address]);
+                // The loads check the offsets of markers, as they do on Kafka.
+                let pillion = pillion.set(["transaction.visibility=all"]);
                 let settings = [&[("ui.listen", "127.0.0.1:0"), ("log.durability", durability)], settings].concat();
                 let pillion = pillion.set(settings.iter().map(|(name, value)| format!("{name}={value}")));
                 pillion.binary(binary).current_dir(folder).command()?.into_std()

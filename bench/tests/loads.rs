@@ -24,6 +24,7 @@ impl TestBroker {
         let folder = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig::new(folder.path(), "127.0.0.1:0");
         config.set("log.min.free.bytes", "0").unwrap();
+        config.set("transaction.visibility", "all").unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let running = runtime.block_on(Broker::start(config)).unwrap();
         Self { address: running.address().to_string(), runtime, running: Some(running), _folder: folder }

@@ -41,7 +41,7 @@ fn every_logger_is_told_with_its_level() {
     let broker = TestBroker::fresh(&[]);
     let mut client = broker.client();
     let loggers = super::configs::described(&mut client, BROKER_LOGGER, "1");
-    for name in ["root", "pillion_broker", "pillion_broker::network", "pillion_cdc"] {
+    for name in ["root", "pillion_broker", "pillion_broker::api::network", "pillion_cdc"] {
         let told = loggers.get(name).unwrap_or_else(|| panic!("{name} in {:?}", loggers.keys()));
         assert_eq!((told.config_source, told.read_only, told.is_sensitive), (6, false, false), "{name}");
         assert!(told.value.is_some() && told.synonyms.is_empty(), "{name}");
@@ -52,30 +52,41 @@ fn every_logger_is_told_with_its_level() {
 fn a_level_is_set_holds_for_what_is_below_and_is_taken_back() {
     let broker = TestBroker::fresh(&[]);
     let mut client = broker.client();
-    let before = level(&mut client, "pillion_broker::groups");
-    assert_eq!(alter(&mut client, &[("pillion_broker::groups", SET, Some("TRACE"))]), 0);
-    assert_eq!(level(&mut client, "pillion_broker::groups").as_deref(), Some("TRACE"));
-    assert_eq!(alter(&mut client, &[("pillion_broker::groups::shard", SET, Some("FATAL"))]), 0, "no line at all");
-    assert_eq!(level(&mut client, "pillion_broker::groups::shard").as_deref(), Some("FATAL"));
-    let both = [("pillion_broker::groups::shard", DELETE, None), ("pillion_broker::groups", DELETE, None)];
+    let before = level(&mut client, "pillion_broker::coordinator::groups");
+    assert_eq!(alter(&mut client, &[("pillion_broker::coordinator::groups", SET, Some("TRACE"))]), 0);
+    assert_eq!(level(&mut client, "pillion_broker::coordinator::groups").as_deref(), Some("TRACE"));
+    assert_eq!(
+        alter(&mut client, &[("pillion_broker::coordinator::groups::shard", SET, Some("FATAL"))]),
+        0,
+        "no line at all"
+    );
+    assert_eq!(level(&mut client, "pillion_broker::coordinator::groups::shard").as_deref(), Some("FATAL"));
+    let both = [
+        ("pillion_broker::coordinator::groups::shard", DELETE, None),
+        ("pillion_broker::coordinator::groups", DELETE, None),
+    ];
     assert_eq!(alter(&mut client, &both), 0);
-    assert_eq!(level(&mut client, "pillion_broker::groups"), before);
-    assert_eq!(level(&mut client, "pillion_broker::groups::shard"), None, "it is no longer one of its own");
+    assert_eq!(level(&mut client, "pillion_broker::coordinator::groups"), before);
+    assert_eq!(
+        level(&mut client, "pillion_broker::coordinator::groups::shard"),
+        None,
+        "it is no longer one of its own"
+    );
 }
 
 #[test]
 fn what_cannot_be_changed_changes_nothing() {
     let broker = TestBroker::fresh(&[]);
     let mut client = broker.client();
-    let name = "pillion_broker::sync";
+    let name = "pillion_broker::partition::sync";
     let before = level(&mut client, name);
     for (other, code) in [
         (("kafka.server.KafkaApis", SET, Some("DEBUG")), INVALID_CONFIG),
-        (("pillion_broker::log", SET, Some("debug")), INVALID_CONFIG),
-        (("pillion_broker::log", SET, Some("LOUD")), INVALID_CONFIG),
-        (("pillion_broker::log", SET, None), INVALID_REQUEST),
-        (("pillion_broker::log", APPEND, Some("DEBUG")), INVALID_REQUEST),
-        (("pillion_broker::log", SUBTRACT, Some("DEBUG")), INVALID_REQUEST),
+        (("pillion_broker::storage::log", SET, Some("debug")), INVALID_CONFIG),
+        (("pillion_broker::storage::log", SET, Some("LOUD")), INVALID_CONFIG),
+        (("pillion_broker::storage::log", SET, None), INVALID_REQUEST),
+        (("pillion_broker::storage::log", APPEND, Some("DEBUG")), INVALID_REQUEST),
+        (("pillion_broker::storage::log", SUBTRACT, Some("DEBUG")), INVALID_REQUEST),
         (("root", DELETE, None), INVALID_REQUEST),
         ((name, SET, Some("DEBUG")), INVALID_REQUEST),
     ] {

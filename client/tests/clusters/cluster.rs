@@ -26,6 +26,8 @@ impl Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig::new(directory.path(), "127.0.0.1:0");
         config.set("log.min.free.bytes", "0").unwrap();
+        // The same tests run on Kafka, which shows markers and aborted records.
+        config.set("transaction.visibility", "all").unwrap();
         for key in ["consumer.min", "consumer", "share.min", "share"] {
             config.set(&format!("group.{key}.heartbeat.interval.ms"), "100").unwrap();
         }

@@ -36,7 +36,7 @@ impl Endpoint {
             while let Ok((stream, _)) = listener.accept().await {
                 let Ok(mut stream) = TlsAcceptor::from(tls.clone()).accept(stream).await else { continue };
                 let mut request = Vec::new();
-                while !request.ends_with(b"scope=a%20b") && stream.read_buf(&mut request).await.unwrap() > 0 {}
+                while !request.ends_with(b"scope=a+b") && stream.read_buf(&mut request).await.unwrap() > 0 {}
                 seen.send_modify(|seen| seen.push(String::from_utf8(request).unwrap()));
                 let body = body.replace("{n}", &seen.borrow().len().to_string());
                 let response = format!("HTTP/1.1 {status} X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -88,7 +88,7 @@ async fn connections_share_one_token_from_the_endpoint() {
     assert!(messages.len() >= 2 && messages.iter().all(|message| *message == expected), "{messages:?}");
     let [request] = &endpoint.requests.borrow().clone()[..] else { panic!("expected one request") };
     assert!(request.contains(&format!("Basic {}\r\n", BASE64.encode(format!("app:{PASSWORD}")))), "{request}");
-    assert!(request.ends_with("\r\n\r\ngrant_type=client_credentials&scope=a%20b"), "{request}");
+    assert!(request.ends_with("\r\n\r\ngrant_type=client_credentials&scope=a+b"), "{request}");
     assert!(!format!("{client:?}").contains(PASSWORD));
 }
 

@@ -208,7 +208,7 @@ fn a_replica_set_is_critical_only_if_it_cannot_commit() {
         let member = |id| json!({ "nodeId": id, "peerAddress": "", "listeners": {}, "isInSync": id <= in_sync, "isSilent": false });
         let mut status = json!({
             "name": "s", "nodeId": 1, "role": "leader", "epoch": 1, "leader": 1, "minInSyncReplicas": 2,
-            "commitsBlocked": false, "members": ([1, 2, 3].map(member)), "copiedBytes": 0,
+            "commitsBlocked": false, "isVerified": true, "members": ([1, 2, 3].map(member)), "copiedBytes": 0,
         });
         status[field] = value;
         broker(|it| it.replica_set = serde_json::from_value(status.clone()).unwrap())

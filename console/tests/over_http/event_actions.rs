@@ -32,8 +32,8 @@ async fn assert_allowed(console: &Console, headers: &str, expected: &[&str]) {
 
 #[tokio::test]
 async fn a_loopback_console_allows_the_four_actions_and_no_other_change() {
-    assert_allowed(&console(&[]).await, "", &[]).await;
-    assert_allowed(&console(&[ON]).await, "", &ACTIONS).await;
+    assert_allowed(&console(&[(ON.0, "false")]).await, "", &[]).await;
+    assert_allowed(&console(&[]).await, "", &ACTIONS).await;
 }
 
 #[tokio::test]

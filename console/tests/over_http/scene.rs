@@ -51,6 +51,8 @@ impl Scene {
         let directory = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig::new(directory.path(), "127.0.0.1:0");
         config.set("log.min.free.bytes", "0").unwrap();
+        // The console must also count correctly on Kafka, which shows markers and aborted records.
+        config.set("transaction.visibility", "all").unwrap();
         config.set("offsets.topic.num.partitions", "2").unwrap();
         console.watched().broker_is_coming();
         let broker = Broker::start(config).await.unwrap();

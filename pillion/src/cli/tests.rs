@@ -256,7 +256,7 @@ fn every_json_and_bootstrap_flag_has_its_short_form() {
 
 #[test]
 fn an_error_has_its_cause_before_its_fix() {
-    let cause = std::io::Error::from(rustix::io::Errno::ADDRINUSE);
+    let cause = std::io::Error::other("Address already in use");
     let error = anyhow::Error::new(cause).context("cannot listen on h:1; choose another address");
     assert_eq!(
         failure_message(&error),

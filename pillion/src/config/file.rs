@@ -114,9 +114,22 @@ fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let Some(before) = error.span().and_then(|span| text.get(..span.start)) else { return reason.to_owned() };
     let line_start = before.rfind('\n').map_or(0, |end| end + 1);
     let (line, column) = (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1);
-    let key = text[line_start..].lines().next().and_then(|line| line.split_once('=')).map(|(key, _)| key.trim());
-    match key.filter(|key| redaction::is_printable_key(key, true)) {
-        Some(key) => format!("line {line}, column {column}, key {key}: {reason}"),
+    let key_of = |line: &str| line.split_once('=').map(|(key, _)| key.trim().to_owned());
+    let Some(key) = text[line_start..].lines().next().and_then(key_of) else {
+        return format!("line {line}, column {column}: {reason}");
+    };
+    // Kafka's keys may begin with each other, but TOML takes `a.b` for a table once there is an `a.b.c`.
+    let extends = |long: &str, short: &str| long.strip_prefix(short).is_some_and(|rest| rest.starts_with('.'));
+    let longer = before.lines().filter_map(key_of).find_map(|earlier| match extends(&key, &earlier) {
+        true => Some(key.clone()),
+        false => extends(&earlier, &key).then_some(earlier),
+    });
+    match longer.filter(|longer| redaction::is_printable_key(longer, true)) {
+        Some(longer) => format!(
+            "line {line}, column {column}: {reason}. TOML allows no dotted key that begins with another one; put this key in \
+             quotes: \"{longer}\" = …"
+        ),
+        None if redaction::is_printable_key(&key, true) => format!("line {line}, column {column}, key {key}: {reason}"),
         None => format!("line {line}, column {column}: {reason}"),
     }
 }

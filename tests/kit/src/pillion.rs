@@ -78,6 +78,12 @@ impl Pillion {
         self.args(settings.into_iter().map(|setting| format!("--set={setting}")))
     }
 
+    /// Makes a connector end its process at a gap or another failure, instead of recovering or retrying. Settings that are
+    /// appended later take precedence.
+    pub fn halting(self) -> Self {
+        self.set(["on.gap=stop", "on.failure=stop"])
+    }
+
     /// Sets environment variables.
     pub fn envs(mut self, variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>) -> Self {
         self.variables.extend(variables.into_iter().map(|(name, value)| (name.as_ref().into(), value.as_ref().into())));
@@ -133,8 +139,14 @@ impl Pillion {
     }
 
     /// Runs the command to its end. It gets twice [`PATIENCE`], so that its own timeouts expire first.
+    ///
+    /// `run` and `cdc` get `on.failure=stop`, because they would otherwise retry a failed connector and never end.
     pub async fn output(&self) -> Result<Output> {
-        let mut child = self.command()?.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut command = self.command()?;
+        if self.arguments.first().is_some_and(|name| name == "run" || name == "cdc") {
+            command.env("PILLION_ON_FAILURE", "stop");
+        }
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let mut stdin = child.stdin.take().context("standard input is piped")?;
         // The command may end before it has read everything.
         let write = async move { drop(stdin.write_all(&self.input).await) };

@@ -114,7 +114,7 @@ async fn without_the_setting_it_names_the_restore_and_leaves_it_possible() -> Re
         format!("log.dirs='data'\nlisteners='PLAINTEXT://{address}'\nui.listen='none'\npostgres.url='{url}'");
     fs::write(scene.path("pillion.toml"), settings + "\nlog.min.free.bytes=0")?;
     let command = |line| scene.command(line).arg("--config=pillion.toml");
-    assert!(command("doctor").output().await?.1.contains("run `pillion restore --config pillion.toml`"));
+    assert!(command("doctor").output().await?.1.contains("run `pillion restore`"));
     command("recover --dry-run").succeed().await?;
     fs::write(scene.path("data/.kafka_cleanshutdown"), "")?;
     command("restore").succeed().await?;

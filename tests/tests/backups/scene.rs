@@ -41,9 +41,10 @@ impl Scene {
         self.configure(Pillion::server("broker")).data(self.path(directory))
     }
 
-    /// `pillion run` with an outbox connector.
+    /// `pillion run` with an outbox connector that does not recover by itself, so that backups copy its slot.
     pub(crate) fn run(&self, directory: &str, postgres: &Server) -> Pillion {
-        self.configure(Pillion::server("run --auto-init --postgres").arg(postgres.url())).data(self.path(directory))
+        self.configure(Pillion::server("run --auto-init --postgres").arg(postgres.url()).halting())
+            .data(self.path(directory))
     }
 
     /// Restores the newest backup of this one's history into `data`.

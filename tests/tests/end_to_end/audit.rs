@@ -37,7 +37,7 @@ impl Outbox {
 
     /// Starts the connector and waits until it has stored its first progress.
     async fn connect(&self, flags: &[&str]) -> Result<Program> {
-        let connector = Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init");
+        let connector = Pillion::connector(&self.postgres.url(), self.broker.address()).halting().arg("--auto-init");
         let program = connector.args(&self.settings).args(flags).spawn()?;
         program.log_with("replication started").await?;
         if self.settings.iter().any(|setting| setting.contains("polling")) {
@@ -277,7 +277,7 @@ async fn a_partitioned_outbox_on_postgres_18_is_audited_and_repaired() -> Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_and_the_connector_agree_on_a_slot_and_its_progress() -> Result<()> {
-    let outbox = Outbox::new(&["ui.listen=none"]).await?;
+    let outbox = Outbox::new(&["ui.listen=none", "on.gap=stop"]).await?;
     // The comment is the DBA's, so the slot's creation is noted in its stream.
     let publication =
         "CREATE PUBLICATION pillion_outbox FOR TABLE outbox; COMMENT ON PUBLICATION pillion_outbox IS 'DBA'";

@@ -46,8 +46,11 @@ impl Scene {
 
     /// Starts a connector. `settings` take precedence over those of the scene.
     fn capture(&self, settings: &[(&str, &str)]) -> Result<Program> {
-        self.configured(Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init"), settings)
-            .spawn()
+        self.configured(
+            Pillion::connector(&self.postgres.url(), self.broker.address()).halting().arg("--auto-init"),
+            settings,
+        )
+        .spawn()
     }
 
     fn configured(&self, command: Pillion, settings: &[(&str, &str)]) -> Pillion {

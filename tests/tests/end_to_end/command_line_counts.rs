@@ -36,7 +36,10 @@ async fn printed(broker: &Running, command: &str) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_has_read_every_record_has_no_lag() -> Result<()> {
-    let broker = Pillion::server("broker").set(["group.initial.rebalance.delay.ms=0"]).start().await?;
+    let broker = Pillion::server("broker")
+        .set(["group.initial.rebalance.delay.ms=0", "transaction.visibility=all"])
+        .start()
+        .await?;
     write(&broker, &["a", "b", "aborted"]).await?;
     for (value, lag) in [("a\n", 5), ("b\n", 0)] {
         assert_eq!(printed(&broker, "consume events --group g --read-committed -n 1").await?, value);
@@ -56,7 +59,7 @@ async fn a_group_that_has_read_every_record_has_no_lag() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_n_are_n_records() -> Result<()> {
-    let broker = Pillion::server("broker").start().await?;
+    let broker = Pillion::server("broker").set(["transaction.visibility=all"]).start().await?;
     write(&broker, &["a", "b", "c", "aborted"]).await?;
     for (flags, expected) in [
         ("-1 --read-committed", "c\n"),
@@ -94,7 +97,11 @@ async fn the_last_n_skip_the_gaps_that_compaction_leaves_in_a_batch() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_is_told_once_of_aborted_records_that_were_printed() -> Result<()> {
-    let broker = Pillion::server("broker").set(["group.initial.rebalance.delay.ms=0"]).start().await?;
+    let broker = Pillion::server("broker")
+        .set(["transaction.visibility=all"])
+        .set(["group.initial.rebalance.delay.ms=0"])
+        .start()
+        .await?;
     write(&broker, &["a", "aborted", "aborted", "b"]).await?;
     let pillion = program::path("pillion")?;
     for (flags, notices) in [("-e", 1), ("-n 2", 1), ("-e -G g", 1), ("-n 1", 0), ("-e --read-committed", 0)] {
@@ -114,7 +121,8 @@ async fn a_terminal_is_told_once_of_aborted_records_that_were_printed() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_dead_letter_counts_as_one_and_tables_hide_the_progress_topic() -> Result<()> {
-    let (postgres, broker) = (Server::start().await?, Pillion::server("broker").start().await?);
+    let (postgres, broker) =
+        (Server::start().await?, Pillion::server("broker").set(["transaction.visibility=all"]).start().await?);
     let url = postgres.url();
     assert_eq!(output(&["outbox", "init", "--apply", "--postgres", &url]).await?.0, 0);
     Rows::of(&"x".repeat(250)).insert(&postgres.connect().await?).await?;
@@ -137,7 +145,7 @@ async fn one_dead_letter_counts_as_one_and_tables_hide_the_progress_topic() -> R
 async fn records_that_expire_before_the_first_fetch_fail_only_a_read_from_their_offset() -> Result<()> {
     const FETCH: i16 = 1;
     for (from, log_start, expected) in
-        [("0", 2, (1, "")), ("start", 4, (0, "c\nd\n")), ("1h", 6, (0, "d\n")), ("start", 8, (0, ""))]
+        [("0", 2, (1, "")), ("start", 4, (0, "c\nd\n")), ("1h", 6, (0, "d\n")), ("start", 7, (0, ""))]
     {
         let port = HeldPort::any()?;
         let proxy = Proxy::kafka(port.address()).await?;

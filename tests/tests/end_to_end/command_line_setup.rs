@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use pillion_test_kit::postgres::Rows;
 use pillion_test_kit::{Output, Pillion, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpListener;
 
 async fn run(line: &str) -> Result<Output> {
@@ -123,7 +123,8 @@ async fn the_fixes_that_init_prints_are_enough_and_then_it_prints_a_summary() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn run_prints_a_banner_and_names_an_empty_data_directory_beside_a_used_slot() -> Result<()> {
     let (postgres, first, second) = (Server::start().await?, tempfile::tempdir()?, tempfile::tempdir()?);
-    let command = Pillion::new("run --auto-init --listen 0 --set ui.listen=127.0.0.1:0 --postgres").arg(postgres.url());
+    let command =
+        Pillion::new("run --auto-init --listen 0 --set ui.listen=127.0.0.1:0 --postgres").arg(postgres.url()).halting();
     let command = |directory, format| command.clone().current_dir(directory).envs([("PILLION_LOG_FORMAT", format)]);
     let mut pillion = command(first.path(), "human").start().await?;
     let log = pillion.log_with("  Connector  ").await?;
@@ -145,49 +146,6 @@ async fn run_prints_a_banner_and_names_an_empty_data_directory_beside_a_used_slo
         assert!(error.contains(&format!("pillion-data {state}, but replication slot pillion")), "{error}");
         assert!(logs.contains("pillion started") && logs.lines().all(|line| line.starts_with('{')), "{logs}");
         assert_eq!((code, stdout.lines().count()), (1, 1));
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn status_names_a_connector_that_was_paused_in_the_console() -> Result<()> {
-    let (broker, console) = (Pillion::server("broker").start().await?, TcpListener::bind("127.0.0.1:0").await?);
-    let properties = std::fs::read_to_string(broker.data().join("meta.properties"))?;
-    let overview = serde_json::json!({
-        "version": "1",
-        "broker": {
-            "clusterId": properties.lines().find_map(|line| line.strip_prefix("cluster.id=")),
-            "receivedBytes": 0, "sentBytes": 0, "connections": 0,
-        },
-        "connectors": [{ "name": "orders", "state": "stopped", "published": 0, "suspendedSinceMs": 1 }],
-    })
-    .to_string();
-    let response =
-        format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{overview}", overview.len());
-    let command = format!("status -b {} --console http://{}/", broker.address(), console.local_addr()?);
-    let serving = tokio::spawn(async move {
-        while let Ok((stream, _)) = console.accept().await {
-            let mut lines = BufReader::new(stream).lines();
-            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
-            lines.get_mut().write_all(response.as_bytes()).await.unwrap();
-        }
-    });
-    let (_, screen, error) = run(&command).await?;
-    serving.abort();
-    assert!(screen.contains("connector orders: paused in the web console"), "{screen}{error}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn errors_have_no_terms_of_rust_or_its_libraries() -> Result<()> {
-    for (command, expected) in [
-        ("topic create t -p 0", "0 is not between 1 and 2147483647"),
-        ("consume t -n many", "expected a whole number"),
-        ("config check --config no-such-file.toml", "pillion: the configuration has one problem"),
-        ("log dump no-such-file.log", "No such file or directory\n"),
-    ] {
-        let (_, _, error) = run(command).await?;
-        assert!(error.contains(expected), "{command}: {error}");
     }
     Ok(())
 }

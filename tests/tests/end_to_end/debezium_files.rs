@@ -92,11 +92,9 @@ async fn every_form_of_a_file_gives_the_same_settings_and_debeziums_defaults() {
     (typed["tasks.max"], typed["database.port"], typed["slot.name"]) = (json!(1), json!(5432), Value::Null);
     let wrapped = json!({"name": "shop", "config": typed, "tasks": [], "type": "source"}).to_string();
     let utf16: Vec<u8> = format!("\u{feff}{wrapped}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let files: [(&str, Vec<u8>); 8] = [
+    let files: [(&str, Vec<u8>); 6] = [
         ("c.properties", CONNECTOR.into()),
         ("c.PROPERTIES", format!("\u{feff}{}", CONNECTOR.replace('\n', " \r\n").replace('=', " : ")).into()),
-        ("latin1.properties", [&b"# gr\xfcn\n"[..], CONNECTOR.as_bytes()].concat()),
-        ("no-extension", CONNECTOR.into()),
         ("flat.json", as_json(CONNECTOR).to_string().into()),
         ("wrapped.json", wrapped.into()),
         ("powershell.json", utf16),
@@ -310,7 +308,8 @@ async fn other_files_keep_their_meaning_and_syntax_errors_quote_nothing() {
     let own = read("own.properties", "database.hostname=db\ndatabase.user=relay\nclient.id=a\\tb\n").await;
     own.has(&[("client.id", "a\tb")]);
     assert!(!own.settings.unwrap().contains_key("slot.name"));
-    read("toml.json", "slot.name = \"mine\"").await.has(&[("slot.name", "mine")]);
+    read("toml.json", "slot.name = \"mine\"").await.is_refused_with("invalid JSON");
+    read("no-extension", CONNECTOR).await.is_refused_with("must end in .properties or .json");
     let unquoted = format!("\npostgres.url = postgresql://relay:{SECRET}@db/shop");
     read("own.toml", unquoted).await.is_refused_with("is not TOML: line 2");
     read("c.json", format!(r#"{{"database.password": "{SECRET}",}}"#)).await.is_refused_with("line 1");
@@ -527,7 +526,7 @@ async fn a_connector_continues_from_debeziums_slot_with_its_file() -> Result<()>
     let mut config = as_json(CONNECTOR);
     config["transforms.route.table.expand.json.payload"] = json!(true);
     config["producer.override.bootstrap.servers"] = json!(broker.address());
-    let file = tempfile::NamedTempFile::new()?;
+    let file = tempfile::NamedTempFile::with_suffix(".json")?;
     std::fs::write(file.path(), json!({"name": "shop", "config": config}).to_string())?;
     let connector = Pillion::new("cdc --adopt-slot").set(["on.error=dead-letter", "ui.listen=127.0.0.1:0"]);
     let mut connector = connector.args(["--postgres", &postgres.url(), "--config"]).arg(file.path()).spawn()?;

@@ -127,7 +127,7 @@ async fn doctor_passes_before_the_first_start_and_tolerates_unrelated_variables(
     assert!(doctor("PILLION_VERSION").succeed().await?.contains("not running"));
     assert!(doctor("PILLION_SASL_USERS").fail().await?.contains("is unknown"));
     std::fs::write(scene.directory.path().join(".env"), "export PILLION_ON_ERROR=skip\n")?;
-    assert!(scene.command("config --config .env").fail().await?.contains("is an env file"));
+    assert!(scene.command("config --config .env").fail().await?.contains("is not TOML: line 1"));
     broker.terminate().await
 }
 

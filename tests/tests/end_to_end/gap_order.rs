@@ -12,7 +12,7 @@ use crate::diagnosis::Scene;
 use crate::gaps::{DROP_SLOT, UNATTENDED, published, rows, stopped, until_gap};
 
 /// The connector stays failed at a gap, and its broker keeps running.
-const ATTENDED: &str = "on.failure = 'pause'\non.error = 'dead-letter'";
+const ATTENDED: &str = "on.gap = 'stop'\non.error = 'dead-letter'";
 
 /// Opens a transaction, which keeps the horizon before all later rows.
 async fn long_transaction(scene: &Scene) -> Result<Client> {

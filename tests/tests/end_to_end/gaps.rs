@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::diagnosis::Scene;
 use crate::problems::listed;
 
-pub(crate) const UNATTENDED: &str = "on.gap = 'recover'\non.failure = 'pause'\non.error = 'dead-letter'";
+pub(crate) const UNATTENDED: &str = "on.error = 'dead-letter'";
 pub(crate) const DROP_SLOT: &str = "select pg_drop_replication_slot('pillion')";
 
 pub(crate) fn rows(numbers: RangeInclusive<u32>) -> Rows {

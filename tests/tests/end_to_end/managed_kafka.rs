@@ -42,7 +42,7 @@ impl Setup {
     }
 
     fn connector(&self, settings: &[&str]) -> Result<Program> {
-        self.command(&["cdc"], settings).set(["ui.listen=127.0.0.1:0"]).spawn()
+        self.command(&["cdc"], settings).halting().set(["ui.listen=127.0.0.1:0"]).spawn()
     }
 
     async fn json(&self, arguments: &[&str], settings: &[&str]) -> Result<Value> {

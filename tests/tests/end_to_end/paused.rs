@@ -9,7 +9,7 @@ use pillion_test_postgres::Server;
 
 /// Starts `pillion run` with `on.failure=pause`.
 pub(super) async fn start(postgres: &Server, arguments: &[&str]) -> Result<Running> {
-    Pillion::server("run --set=on.failure=pause").args(["--postgres", &postgres.url()]).args(arguments).start().await
+    Pillion::server("run").args(["--postgres", &postgres.url()]).args(arguments).start().await
 }
 
 async fn is_ready(pillion: &Running, query: &str) -> Result<bool> {
@@ -80,7 +80,8 @@ async fn a_refused_row_pauses_only_its_connector_until_the_cause_is_fixed() -> R
 async fn a_retry_neither_recreates_a_dropped_slot_nor_adopts_a_new_one() -> Result<()> {
     let postgres = Server::start().await?;
     let client = postgres.connect().await?;
-    let mut pillion = start(&postgres, &["--auto-init", "--adopt-slot", "--accept-timeline"]).await?;
+    let mut pillion =
+        start(&postgres, &["--auto-init", "--adopt-slot", "--accept-timeline", "--set=on.gap=stop"]).await?;
     pillion.until_ready().await?;
     Rows::of("order").key("published").insert(&client).await?;
     Rows::of("not a topic").key("bad").insert(&client).await?;
@@ -114,21 +115,13 @@ async fn services_wait_for_a_paused_connector_that_has_no_slot_yet() -> Result<(
     pillion.terminate().await
 }
 
-#[tokio::test]
-async fn the_shipped_configuration_files_pause() -> Result<()> {
+#[test]
+fn the_connectors_of_the_shipped_manifests_stay_ready_while_they_are_paused() -> Result<()> {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    for file in ["compose/pillion.toml", "systemd/pillion.toml"] {
-        let path = deploy.join(file);
-        let (_, stdout, stderr) = output(&["config", "--changed", "--config", &path.to_string_lossy()]).await?;
-        let is_set = stdout.lines().any(|line| line.contains("on.failure") && line.contains("pause"));
-        assert!(is_set, "{file}: {stdout}{stderr}");
-    }
     for file in ["kubernetes/sidecar.yaml", "kubernetes/shared-broker.yaml"] {
         let manifest = std::fs::read_to_string(deploy.join(file))?;
         let connectors = manifest.matches("name: PILLION_POSTGRES").count();
-        let expected = [r#"PILLION_ON_FAILURE, value: "pause""#, "/readyz?part=service"];
-        let counts = expected.map(|text| manifest.matches(text).count());
-        assert!(connectors > 0 && counts == [connectors; 2], "{file}");
+        assert!(connectors > 0 && manifest.matches("/readyz?part=service").count() == connectors, "{file}");
     }
     Ok(())
 }

@@ -348,11 +348,11 @@ async fn retention_keeps_the_rows_of_an_abandoned_snapshot() -> Result<()> {
     let outbox = Outbox::new().await?;
     outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
     outbox.insert_old("bad name", "bad").await?;
-    let mut run = outbox.server(&["snapshot=initial"]).spawn()?;
+    let mut run = outbox.server(&["snapshot=initial", "on.gap=stop"]).spawn()?;
     wait_for("the failure", || async { Ok(run.log().contains("bad name").then_some(())) }).await?;
     run.kill().await?;
     outbox.sql.batch_execute("ALTER TABLE outbox ADD salt float8 DEFAULT random()").await?;
-    let run = outbox.server(&[RETENTION, "snapshot=initial", "adopt.slot=true"]).start().await?;
+    let run = outbox.server(&[RETENTION, "snapshot=initial", "adopt.slot=true", "on.gap=stop"]).start().await?;
     outbox.assert_kept(&run, "bad", UNPROVEN).await
 }
 

@@ -389,7 +389,7 @@ async fn capture_many_tables(set: &mut Set) -> Result<()> {
     let tables: Vec<_> = (0..400).map(|n| format!("CREATE TABLE t{n} (id serial PRIMARY KEY)")).collect();
     client.batch_execute(&tables.join(";")).await?;
     let flags = ["--capture=tables", r"--table=public\.t\d+", "--set=snapshot.mode=no_data"].map(str::to_owned);
-    for id in [0, 1] {
+    for id in 0..3 {
         set.start_member(id, &flags).await?;
         set.leader().await?;
     }

@@ -46,7 +46,7 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     let broker = Cluster::start(&Kind::first()?).await?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
-    let mut connectors = Pillion::new("cdc --set ui.listen=127.0.0.1:0 --config").arg(file.path()).spawn()?;
+    let mut connectors = Pillion::new("cdc --set ui.listen=127.0.0.1:0 --config").arg(file.path()).halting().spawn()?;
     let expected: BTreeSet<String> = ["pillion_orders", "pillion_payments", "pillion_stock"].map(str::to_owned).into();
     wait_for("three slots in use", || async { Ok((slots(&shop).await? == expected).then_some(())) })
         .await

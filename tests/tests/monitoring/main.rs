@@ -72,7 +72,7 @@ async fn a_failing_key_is_reported_retried_and_discarded() -> Result<()> {
 async fn a_paused_subscription_affects_readiness_only_in_a_process_without_other_parts() -> Result<()> {
     let server = Server::start().await?;
     let settings = [TOPICS, &format!("subscription.billing.postgres.url={}", server.url()), "ui.listen=127.0.0.1:0"];
-    let pillion = Pillion::server("run").set(settings).start().await?;
+    let pillion = Pillion::server("run").set(settings).set(["ui.allow.writes=false"]).start().await?;
     let metrics = until_metric(&pillion, r#"subscription_state{subscription="billing",state="paused"} 1"#).await?;
     assert!(!metrics.text.contains("pending_events{"), "a missing table must not look empty");
     pillion.until_ready().await?;

@@ -13,7 +13,7 @@ use super::scene::{copy, read};
 const TOPIC: &str = "outbox.event.order";
 
 fn connector(postgres: &Server, broker: &Running, flags: &[&str]) -> Result<Program> {
-    Pillion::connector(&postgres.url(), broker.address()).args(flags).spawn()
+    Pillion::connector(&postgres.url(), broker.address()).halting().args(flags).spawn()
 }
 
 fn id(number: usize) -> String {
@@ -128,7 +128,7 @@ async fn whoever_can_do_without_them_goes_on_from_the_slot() -> Result<()> {
     let mut broker = lost(&postgres, folder.path()).await?;
     // Broker and connector in one process end together, so that whoever starts them again sees it.
     broker.terminate().await?;
-    let both = Pillion::server("run --postgres").arg(postgres.url()).data(folder.path().join("backup"));
+    let both = Pillion::server("run --postgres").arg(postgres.url()).halting().data(folder.path().join("backup"));
     let mut both = both.start().await?;
     let status = both.ended().await?;
     ensure!(status.code() == Some(1) && both.log().contains("--adopt-slot"), "{status}: {}", both.log());

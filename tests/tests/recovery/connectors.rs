@@ -46,7 +46,7 @@ impl Scene {
     }
 
     fn connector(&self, flags: &[&str]) -> Result<Program> {
-        Pillion::connector(&self.postgres.url(), self.broker.address()).set(self.kind.1).args(flags).spawn()
+        Pillion::connector(&self.postgres.url(), self.broker.address()).halting().set(self.kind.1).args(flags).spawn()
     }
 
     fn config(&self) -> Result<Connector> {

@@ -66,7 +66,7 @@ impl Connector {
 
     pub(crate) fn start(&mut self, flags: &[&str]) -> Result<()> {
         if self.process.is_none() {
-            self.process = Some(self.command(&[&["cdc"], flags].concat(), &self.url).spawn()?);
+            self.process = Some(self.command(&[&["cdc"], flags].concat(), &self.url).halting().spawn()?);
         }
         Ok(())
     }

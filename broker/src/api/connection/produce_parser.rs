@@ -196,6 +196,8 @@ mod tests {
         for partition in request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data) {
             partition.records.get_or_insert(Records::Bytes(Bytes::new()));
         }
+        // A streamed request is too large for a conditional commit.
+        request.commits = false;
         (request, bytes.skip(4).collect())
     }
 

@@ -121,6 +121,8 @@ impl From<&BrokerConfig> for GroupLimits {
 #[cfg(test)]
 impl Default for GroupLimits {
     fn default() -> Self {
-        Self::from(&BrokerConfig::new("data", "127.0.0.1:0"))
+        let mut config = BrokerConfig::new("data", "127.0.0.1:0");
+        config.set("offsets.retention.minutes", "10080").expect("Kafka's week is valid");
+        Self::from(&config)
     }
 }

@@ -22,10 +22,14 @@ pub(crate) struct TestBroker {
     _directory: Option<TempDir>,
 }
 
+/// These tests compare the protocol with Kafka's, so they set Kafka's values where pillion's defaults differ.
+pub(crate) const KAFKA_DEFAULTS: [(&str, &str); 2] =
+    [("transaction.visibility", "all"), ("log.retention.basis", "timestamp")];
+
 /// A configuration for tests: any free port, any free space.
 pub(crate) fn config(directory: &Path, settings: &[(&str, &str)]) -> BrokerConfig {
     let mut config = BrokerConfig::new(directory, "127.0.0.1:0");
-    for (key, value) in [("log.min.free.bytes", "0")].iter().chain(settings) {
+    for (key, value) in [("log.min.free.bytes", "0")].iter().chain(&KAFKA_DEFAULTS).chain(settings) {
         config.set(key, value).expect("the setting is known");
     }
     config

@@ -20,7 +20,8 @@ impl StartingProcess {
     /// Starts it and does not wait.
     pub(crate) fn spawn(directory: &Path, settings: &[&str]) -> Self {
         let mut command = Command::new(example());
-        command.arg(directory).arg("127.0.0.1:0").arg("log.min.free.bytes=0").args(settings);
+        command.arg(directory).arg("127.0.0.1:0").arg("log.min.free.bytes=0");
+        command.args(super::broker::KAFKA_DEFAULTS.map(|(key, value)| format!("{key}={value}"))).args(settings);
         let child = command.env_remove("RUST_LOG").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         Self(child.expect("the example starts; `cargo test -p pillion-broker` builds it"))
     }

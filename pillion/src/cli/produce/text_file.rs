@@ -4,7 +4,6 @@ use std::fmt;
 use std::io::Write;
 
 use bytes::Bytes;
-use encoding_rs::{Encoding, UTF_8};
 
 use super::input::Position;
 use crate::cli::text::escaped;
@@ -64,12 +63,17 @@ impl TextFile {
 }
 
 fn format_problem(first_line: &[u8]) -> Option<&'static str> {
+    let units = || first_line.chunks_exact(2).take(8);
+    let is_text = |byte: u8| byte >= b' ' || byte.is_ascii_whitespace();
+    let is_wide = |zero: usize| units().len() >= 2 && units().all(|unit| unit[zero] == 0 && is_text(unit[1 - zero]));
     match first_line {
-        _ if first_line.contains(&0)
-            || Encoding::for_bom(first_line).is_some_and(|(encoding, _)| encoding != UTF_8) =>
-        {
-            Some("the input is not UTF-8 text; if it is UTF-16 or compressed, convert it with `iconv` or `gunzip`")
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
+            Some("the input is UTF-32; convert it with `iconv -f UTF-32 -t UTF-8`")
         }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some("the input is UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`"),
+        [0x1f, 0x8b, 0x08, ..] => Some("the input is compressed; decompress it with `gunzip`"),
+        _ if is_wide(1) => Some("the input is UTF-16; convert it with `iconv -f UTF-16LE -t UTF-8`"),
+        _ if is_wide(0) => Some("the input is UTF-16; convert it with `iconv -f UTF-16BE -t UTF-8`"),
         _ if !first_line.ends_with(b"\n") && first_line.trim_ascii_end().contains(&b'\r') => {
             Some(r"the lines end with carriage returns only; convert them with `tr '\r' '\n'`")
         }

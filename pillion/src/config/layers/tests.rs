@@ -81,8 +81,8 @@ fn the_advice_for_a_setting_beside_an_inline_table_makes_the_file_valid() {
         layers.finish().err().map(|error| error.problems.join("\n"))
     };
     let (inline, dotted) = ("backup = { url = '/backups' }\n", "backup.retention.ms = '2d'\n");
-    assert!(problems(&format!("{dotted}{inline}")).unwrap().contains("move that setting into this line's braces"));
-    assert_eq!(problems("backup = { url = '/backups', retention.ms = '2d' }\n"), None);
+    assert!(problems(&format!("{dotted}{inline}")).unwrap().contains("in quotes: \"backup.retention.ms\""));
+    assert_eq!(problems(&format!("\"backup.retention.ms\" = '2d'\n{inline}")), None);
     assert!(problems(&format!("{inline}{dotted}")).unwrap().contains("put this key in quotes"));
     assert_eq!(problems(&format!("{inline}\"backup.retention.ms\" = '2d'\n")), None);
 }

@@ -14,32 +14,33 @@ const PROPERTIES: &str = "# für den Shop\nnum.partitions=3\nlog.dirs=/data/süd
 #[tokio::test]
 async fn a_properties_file_is_read_in_every_encoding_and_spelling() {
     let latin1: Vec<u8> = PROPERTIES.chars().map(|character| u8::try_from(character).unwrap()).collect();
-    let files: [(&str, Vec<u8>); 9] = [
+    let files: [(&str, Vec<u8>); 6] = [
         ("bom.properties", format!("\u{feff}{}", PROPERTIES.replace('\n', "\r\n")).into()),
         ("cr.properties", PROPERTIES.replace('\n', "\r").into()),
-        ("latin1.properties", latin1.clone()),
         ("utf16.properties", utf16(&format!("\u{feff}{PROPERTIES}"))),
         ("upper.PROPERTIES", PROPERTIES.into()),
         ("blanks.properties", PROPERTIES.replace('=', " ").replace('\n', " \t\n").into()),
         ("escapes.properties", "num.part\\\r\n  itions : 3\n! no \\\nlog.dirs=\\/data/s\\u00fcd".into()),
-        ("joined.properties", "num.partitions=3\n\u{feff}log.dirs=/data/süd".into()),
-        ("server.conf", [&latin1[..], b"process.roles=broker"].concat()),
     ];
     for (name, content) in files {
         config_of(name, content).await.has(&[("num.partitions", "3"), ("log.dirs", "/data/süd")]);
     }
     config_of("utf16.toml", utf16("\u{feff}num.partitions = 3\r\n")).await.has(&[("num.partitions", "3")]);
+    config_of("latin1.properties", latin1).await.fails_with(&["save it as UTF-8"]);
+    config_of("joined.properties", "num.partitions=3\n\u{feff}log.dirs=/data").await.fails_with(&["byte order mark"]);
+    config_of("server.conf", PROPERTIES).await.fails_with(&["must end in .properties"]);
     config_of("latin1.toml", b"# \xfc\n").await.fails_with(&["save it as UTF-8"]);
     config_of("wide.properties", utf16("num.partitions=3")).await.fails_with(&["UTF-16", "save it as UTF-8"]);
     config_of("quoted.properties", "log.dirs=\"/data\"").await.fails_with(&["quotes"]);
-    config_of("pasted.toml", "node.id\u{a0}= 1").await.fails_with(&["non-breaking"]);
+    config_of("pasted.toml", "node.id\u{a0}= 1").await.fails_with(&["line 1, column 8"]);
     config_of("line.json", r#"{"name":"a","extra":1}"#).await.fails_with(&["line 1, column 13"]);
     config_of("path.properties", "\nlog.dirs=C:\\users").await.fails_with(&["line 2", "malformed"]);
 }
 
 #[tokio::test]
 async fn a_client_properties_file_is_read_by_the_same_parser() {
-    for content in [&b"\xef\xbb\xbfsecurity.protocol SASL_SSL \r"[..], b"# \xfc\rsecurity.protocol=SASL\\u005fSSL"] {
+    for content in [&b"\xef\xbb\xbfsecurity.protocol SASL_SSL \r"[..], b"# \xc3\xbc\rsecurity.protocol=SASL\\u005fSSL"]
+    {
         let run = Run { files: &[("client", content)], ..Run::default() };
         run.pillion(&["topic", "list", "--command-config", "client"]).await.fails_with(&["sasl.username is missing"]);
     }
@@ -93,7 +94,7 @@ async fn a_configuration_from_a_pipe_survives_a_reload() -> Result<()> {
     let data = tempfile::tempdir()?;
     let mut command = tool("bash");
     let script = r#"exec "$0" broker --listen 127.0.0.1:0 --data-dir "$1" --set ui.listen=none \
-        --config <(printf 'process.roles=broker,controller\nnum.partitions=3\n')"#;
+        --config <(printf 'num.partitions=3\n')"#;
     command.args(["-c", script]).arg(program::path("pillion")?).arg(data.path());
     let mut broker = Program::start("pillion broker", command).await?;
     broker.signal(Signal::HUP)?;

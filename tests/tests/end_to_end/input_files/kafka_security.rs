@@ -262,8 +262,6 @@ async fn a_super_user_that_nobody_can_be_gets_a_warning() {
     for (users, words) in [
         ("user:admin", "start it with User:"),
         ("\"User:admin\"", "without quotes"),
-        ("User:a,User:b", "semicolons"),
-        ("User:a User:b", "semicolons"),
         ("User:a,b", "semicolons"),
         ("User: admin", "spaces"),
         ("User:CN=a, O=b", "subject"),

@@ -155,7 +155,7 @@ impl<'a> Run<'a> {
             Secret::Truncated => Some("truncate.to.3.chars"),
         };
         let command = command.set(option.map(|option| format!(r"column.{option}=.*\.secret")));
-        self.connector = Some(servers.binary.iter().fold(command, Pillion::binary).spawn()?);
+        self.connector = Some(servers.binary.iter().fold(command.halting(), Pillion::binary).spawn()?);
         Ok(())
     }
 
