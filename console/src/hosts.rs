@@ -55,5 +55,5 @@ fn normalize(name: &str) -> String {
 }
 
 fn is_ip(name: &str) -> bool {
-    name.parse::<IpAddr>().is_ok()
+    name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok()
 }

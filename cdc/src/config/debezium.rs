@@ -104,7 +104,7 @@ impl ConnectorConfig {
 
     /// Whether this start continues from a slot that another program has read.
     pub(crate) fn takes_slot_over(&self) -> bool {
-        self.adopt_slot || self.slot_start_lsn.is_some()
+        self.adopt_slot || self.recovery.defers_adoption || self.slot_start_lsn.is_some()
     }
 
     /// Each of [`DebeziumOutbox::column_options`], applied alone to the defaults.

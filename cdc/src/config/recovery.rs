@@ -14,6 +14,8 @@ pub struct RecoveryOptions {
     /// The time of `pillion recover --undone-since`, in milliseconds since 1970. The connector's events since then count as
     /// undone, unless the outbox has their rows.
     pub undone_since_ms: Option<i64>,
+    /// Whether `adopt.slot` was given, but is held back until a recovery has refused.
+    pub(crate) defers_adoption: bool,
 }
 
 type Row = Setting<RecoveryOptions, ConfigError>;
@@ -28,6 +30,11 @@ pub(super) static SETTINGS: Table<RecoveryOptions, ConfigError> = Table::new(|| 
 
 impl Default for RecoveryOptions {
     fn default() -> Self {
-        SETTINGS.with_defaults(Self { is_automatic: false, skips_undone: false, undone_since_ms: None })
+        SETTINGS.with_defaults(Self {
+            is_automatic: false,
+            skips_undone: false,
+            undone_since_ms: None,
+            defers_adoption: false,
+        })
     }
 }

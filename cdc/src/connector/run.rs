@@ -212,6 +212,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
         if has_committed {
             // The operator allowed these for the situation at the start, not for a later contradiction.
             (self.connector.adopt_slot, self.connector.accept_timeline, self.diverged) = (false, false, None);
+            self.connector.recovery.defers_adoption = false;
         }
     }
 

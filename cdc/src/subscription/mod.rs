@@ -58,7 +58,7 @@ pub use lookup::{Received, Sought, WaitingEvent, received};
 pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets, reset};
 pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
 pub use redelivery::{Choice, Plan, Redelivered, Redelivery, TypeCounts};
-pub use repeats::remembered_for;
+pub use repeats::recognized_age;
 pub use schema::init_sql;
 pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
 pub use senders::Senders;

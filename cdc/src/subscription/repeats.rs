@@ -14,19 +14,27 @@ use super::reader::Reader;
 use super::store;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The shortest default retention under which stored ids may have expired.
+const FORMER_ID_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The time for which all delivered events are remembered. It is below the retention after the ids were lost.
-pub async fn remembered_for(config: &SubscriptionConfig) -> Duration {
-    let since_loss = async {
-        let database = Database::open(config, false).await.ok()?;
-        let age = format!(
-            "SELECT extract(epoch FROM now() - stored_at) FROM {} WHERE hash = '{}'",
-            database.name("_ids"),
-            store::IDS_LOST
-        );
-        Duration::try_from_secs_f64(database.value::<Option<f64>>(&age).await.ok()??).ok()
-    };
-    since_loss.await.unwrap_or(Duration::MAX).min(config.id_retention.unwrap_or(Duration::MAX))
+pub(super) async fn remembered_for(config: &SubscriptionConfig) -> Duration {
+    let since_loss = age_of_oldest_id(config, &format!("hash = '{}'", store::IDS_LOST)).await;
+    since_loss.into_iter().chain(config.id_retention).min().unwrap_or(Duration::MAX)
+}
+
+/// The age up to which a republished event is certainly recognized. The retention may have been shorter before, so beyond
+/// its shortest default only the oldest id shows how far the ids reach.
+pub async fn recognized_age(config: &SubscriptionConfig) -> Duration {
+    let reach = age_of_oldest_id(config, "true").await.unwrap_or_default().max(FORMER_ID_RETENTION);
+    reach.min(remembered_for(config).await)
+}
+
+async fn age_of_oldest_id(config: &SubscriptionConfig, condition: &str) -> Option<Duration> {
+    let database = Database::open(config, false).await.ok()?;
+    let age =
+        format!("SELECT extract(epoch FROM now() - min(stored_at)) FROM {} WHERE {condition}", database.name("_ids"));
+    Duration::try_from_secs_f64(database.value::<Option<f64>>(&age).await.ok()??).ok()
 }
 
 /// The copy of the offsets in the consumer group, whose ACL is optional.

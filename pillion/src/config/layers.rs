@@ -284,7 +284,9 @@ impl Layers {
     fn add(&mut self, key: &str, value: String, origin: Origin) {
         let reason = match (named::split(key), keys::find(key)) {
             _ if removed::has_no_effect(key, &value) => return,
-            _ if let Some(reason) = removed::reason(key) => reason.to_owned(),
+            _ if let Some((name, reason)) = removed::find(key) => {
+                return self.problems.push(format!("{name} ({origin}): {reason}"));
+            }
             (Some((name, own)), _) => match named::find(name, own) {
                 Ok(own) => return self.add_named(name.to_owned(), own, value, origin),
                 Err(reason) => reason,
@@ -381,8 +383,9 @@ impl Layers {
 
 /// `--set KEY`, without a key that may be a secret.
 fn set_flag(key: &str, has_value: bool) -> String {
-    let is_known =
-        keys::find(key).is_some() || named::split(key).is_some_and(|(name, own)| named::find(name, own).is_ok());
+    let is_known = keys::find(key).is_some()
+        || removed::find(key).is_some()
+        || named::split(key).is_some_and(|(name, own)| named::find(name, own).is_ok());
     let is_printable = is_known || redaction::is_printable_key(key, has_value);
     if is_printable { format!("--set {}", redaction::without_salt(key)) } else { "--set".to_owned() }
 }

@@ -16,6 +16,9 @@ pub(super) fn joined(key: &str, entries: &[String]) -> Result<String, &'static s
     match (keys::form(key), entries) {
         (_, [] | [_]) => Ok(entries.concat()),
         (Form::List(separator), _) => Ok(entries.join(&separator.to_string())),
+        (Form::Patterns, _) if entries.iter().any(|entry| entry.starts_with("(?x")) => {
+            Err("the flag x would also apply to the following entries; write the pattern without it")
+        }
         (Form::Patterns, _) => Ok(entries.join(",")),
         (Form::Command, _) => {
             let words = entries.iter().map(|word| format!("'{}'", word.replace('\\', r"\\").replace('\'', r"\'")));
@@ -34,7 +37,7 @@ pub(super) fn normalized(key: &str, value: String) -> Result<String, &'static st
     let separator = match form {
         // Line breaks are spaces in such a list, and in a regular expression with the flag `x`.
         Form::List(' ') => return refuse_array(&value).map(|()| value),
-        Form::Patterns if value.starts_with("(?x") => return Ok(value),
+        Form::Patterns if key == TOPICS_PATTERN && value.starts_with("(?x") => return Ok(value),
         Form::List(separator) => separator,
         Form::Patterns => ',',
         Form::Command => return refuse_array(&value).map(|()| value),

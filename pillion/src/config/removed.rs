@@ -31,13 +31,13 @@ const REMOVED: [(&str, &str); 5] = [
 
 /// Whether this is the line that `pillion init` of release 0.5.0 wrote. It asks for the defaults that always apply.
 pub(super) fn has_no_effect(key: &str, value: &str) -> bool {
-    key == DEFAULTS && value.trim() == "0.5"
+    key == DEFAULTS && matches!(value.trim(), "0.5" | "0.5.0")
 }
 
-/// The error for a removed key, which may be in a connector's section.
-pub(super) fn reason(key: &str) -> Option<&'static str> {
+/// The name and the error of a removed key, which may be in a connector's section.
+pub(super) fn find(key: &str) -> Option<(&'static str, &'static str)> {
     let key = super::named::split(key).map_or(key, |(_, own)| own);
-    REMOVED.iter().find(|(removed, _)| *removed == key).map(|(_, reason)| *reason)
+    REMOVED.iter().find(|(removed, _)| *removed == key).copied()
 }
 
 /// The removed key that an environment variable stands for, also as a connector's own setting.
@@ -70,6 +70,7 @@ mod tests {
         for (key, step) in REMOVED {
             assert!(keys::find(key).is_none(), "{key}");
             for problem in problems(key, "0.4") {
+                assert!(problem.starts_with(key) || problem.contains(&format!(" {key} (")), "{problem}");
                 assert!(problem.contains(step), "{problem}");
             }
         }

@@ -105,7 +105,10 @@ async fn a_separate_connector_that_is_frozen_or_killed_is_not_reported_as_health
     assert_eq!(scene.reports("doctor", "failed   connector     not responding").await?, 1);
     let status = scene.command("status").succeed().await?;
     assert!(status.contains("connector default: not responding") && !status.contains("streaming"), "{status}");
-    scene.client.batch_execute("create role blind login replication password 'blind'").await?;
+    scene
+        .client
+        .batch_execute("create role blind login replication password 'blind'; grant select on outbox to blind")
+        .await?;
     let blind = format!(
         "doctor --postgres postgresql://blind:blind@{}",
         scene.postgres.url().rsplit('@').next().unwrap_or_default()

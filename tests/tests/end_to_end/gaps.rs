@@ -149,7 +149,7 @@ async fn logical_messages_and_an_empty_broker_are_never_recovered_unasked() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promotion_that_lost_a_published_commit_is_recovered_and_the_event_is_named() -> Result<()> {
-    let mut scene = stopped(UNATTENDED).await?;
+    let mut scene = stopped(&format!("{UNATTENDED}\nundone.events = 'deliver'")).await?;
     let standby = scene.postgres.standby("b", &[]).await?;
     let hosts = format!(":{},127.0.0.1:{}/", scene.postgres.port(), standby.port());
     let url = scene.postgres.url().replace(&format!(":{}/", scene.postgres.port()), &hosts);
@@ -315,5 +315,29 @@ async fn a_savepoint_does_not_make_an_upgrade_look_like_a_dump() -> Result<()> {
     let upgraded = scene.postgres.upgrade().await?;
     let plan = scene.command(&format!("recover --dry-run --postgres {}", upgraded.url())).succeed().await?;
     assert!(plan.contains("1 of the rows look like old rows"), "{plan}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_backups_a_service_that_deletes_some_rows_is_not_recovered_silently() -> Result<()> {
+    let scene = Scene::new("").await?;
+    let mut running = scene.run("").await?;
+    let insert_and_delete = async |number: u32| {
+        scene.client.batch_execute("begin").await?;
+        rows(number..=number).insert(&scene.client).await?;
+        anyhow::Ok(scene.client.batch_execute(&format!("delete from outbox where payload = '{number}'; commit")).await?)
+    };
+    insert_and_delete(1).await?;
+    running.log_with("deletes outbox rows").await?;
+    rows(2..=2).insert(&scene.client).await?;
+    published(&running, 1..=2).await?;
+    running.terminate().await?;
+    until_streaming(&scene.client, 0).await?;
+
+    insert_and_delete(3).await?;
+    scene.client.batch_execute(DROP_SLOT).await?;
+    let running = scene.command("run").start().await?;
+    running.log_with("outbox rows have been deleted").await?;
+    assert!(listed(&running).await?.iter().any(|it| it["severity"] == "critical"));
     Ok(())
 }

@@ -22,6 +22,8 @@ impl Scene {
     async fn new() -> Result<Self> {
         let (directory, mut page) = (tempfile::tempdir()?, ConsoleConfig::default());
         page.set("ui.listen", "127.0.0.1:0")?;
+        // These tests look ten minutes ahead, and are about other rules.
+        page.set("ui.stuck.time.ms", "0")?;
         let console = Console::start(&page).await?.context("a console")?;
         let mut config = BrokerConfig::new(directory.path(), "127.0.0.1:0");
         config.set("log.min.free.bytes", "0")?;

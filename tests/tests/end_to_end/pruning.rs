@@ -463,7 +463,8 @@ async fn retention_keeps_the_rows_that_no_backup_has() -> Result<()> {
     let expired = "SELECT FROM outbox WHERE created_at < now() - interval '2 s'";
     wait_for("the retention", || async { Ok(outbox.sql.query_opt(expired, &[]).await?) }).await?;
     outbox.insert_old("order", "old").await?;
-    outbox.until_keys(&run, "new").await?;
+    // A row's retention counts from its publication, and the newest backup has neither row.
+    outbox.until_keys(&run, "new old").await?;
     backup.succeed().await?;
     outbox.until_keys(&run, "").await
 }

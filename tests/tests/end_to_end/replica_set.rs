@@ -411,7 +411,7 @@ async fn capture_many_tables(set: &mut Set) -> Result<()> {
     client.batch_execute("INSERT INTO t0 DEFAULT VALUES").await?;
     let successor = set.node(set.leader().await?)?;
     let keys = successor.cli(r"consume pillion.public.t0 --count 4 --format=%k\n").succeed().await?;
-    let ids: String = keys.chars().filter(char::is_ascii_digit).collect();
+    let ids: String = keys.lines().filter_map(|key| key.rsplit(':').next()?.strip_suffix("}}")).collect();
     ensure!(ids == "1234", "{keys}");
     Ok(())
 }

@@ -92,7 +92,7 @@ async fn a_directory_runs_services_that_share_a_slot_name_and_recognizes_a_resto
     let restored = orders.restore_dump().await?;
     let renamed = write(&files, "renamed", &restored, "")?;
     let refusal = running.cli("cdc --set ui.listen=none --config").arg(renamed).fail().await?;
-    assert!(refusal.contains("was published from database system"), "{refusal}");
+    assert!(refusal.contains("it may be a clone"), "{refusal}");
     running.terminate().await
 }
 

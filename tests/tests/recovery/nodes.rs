@@ -86,7 +86,10 @@ impl Node {
         }
         // This is the upgrade step for a file of release 0.4.0.
         let settings = files.path().join("node.toml");
-        fs::write(&settings, fs::read_to_string(&settings)?.replace("defaults = \"0.4\"\n", ""))?;
+        let text = fs::read_to_string(&settings)?;
+        // A release before that one printed its offsets without the committed view.
+        let view = if text.contains("defaults = ") { "" } else { "transaction.visibility = 'all'\n" };
+        fs::write(&settings, view.to_owned() + &text.replace("defaults = \"0.4\"\n", ""))?;
         Ok(Self { files, postgres })
     }
 

@@ -86,11 +86,18 @@ async fn republishing_beyond_the_ids_must_be_forced() -> Result<()> {
     for subscribed in [topics, "topics.pattern=outbox.*"] {
         assert!(scene.configured(&line, &[subscribed]).fail().await?.contains("--force"));
     }
-    scene.configured(&line, &[topics, longer]).succeed().await?;
     scene.configured(&line, &[topics]).arg("--force").succeed().await?;
     let _running = scene.subscribe(&[topics])?;
-    until_copied(&scene, 4).await?;
+    until_copied(&scene, 3).await?;
     assert!(scene.broker.cli(&line).fail().await?.contains("--force"));
+    // A longer retention does not bring back the ids that a shorter one has deleted.
+    for settings in [&[topics][..], &[topics, longer]] {
+        assert!(scene.configured(&line, settings).fail().await?.contains("--force"));
+    }
+    scene.database.batch_execute("UPDATE received_events_ids SET stored_at = now() - interval '9 days'").await?;
+    scene.configured(&line, &[topics]).succeed().await?;
+    scene.configured(&line, &[topics, longer]).succeed().await?;
+    assert!(scene.configured(&line, &[topics, "deduplicate.retention.ms=7d"]).fail().await?.contains("--force"));
     scene.command("reset billing --all-topics --to current --forget-ids --execute").succeed().await?;
     assert!(scene.configured(&line, &[topics, longer]).fail().await?.contains("--force"));
     Ok(())

@@ -160,6 +160,9 @@ impl Facts {
         if anchor.has_messages {
             doubts.push(Doubt::Messages);
         }
+        if anchor.lacks_rows {
+            doubts.push(Doubt::DeletedRows);
+        }
         if anchor.recoveries >= RECOVERIES_MAX {
             doubts.push(Doubt::RepeatedLoss);
         }

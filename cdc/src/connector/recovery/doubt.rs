@@ -36,6 +36,9 @@ pub enum Doubt {
     /// The table does not have every event.
     #[error("the service emits logical messages, and those in the gap are in no table")]
     Messages,
+    /// The table has lacked a published event's row.
+    #[error("outbox rows have been deleted soon after their insertion, and such events in the gap are in no table")]
+    DeletedRows,
     /// Several recoveries have followed each other.
     #[error("something keeps removing the slot before the connector can stream")]
     RepeatedLoss,

@@ -25,14 +25,18 @@ pub(in crate::connector) async fn run(
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
     let (status, mut backoff, mut had_no_gap) = (connector.status.clone(), Backoff::default(), false);
+    // A recovery needs to know whether the service deletes its rows, with or without backups.
+    status.table_restore().enable();
     // A flag that was left in the settings must not skip rows that can be recovered, so it only overrides a refusal.
     let (mut flags, first_stage) = (choices(&connector), status.start_stage());
     (connector.adopt_slot, connector.accept_timeline) = (false, false);
     loop {
+        // A takeover must not create the slot or the publication that it expects to find.
+        connector.recovery.defers_adoption = flags.adopt_slot && status.start_stage() == first_stage;
         let streaming =
             crate::connector::run::run(connector.clone(), SnapshotSource::new(&connector), cluster, cancelled.clone());
         let Err(mut error) = streaming.await else { return Ok(()) };
-        (connector.adopt_slot, connector.accept_timeline) = (false, false);
+        (connector.adopt_slot, connector.accept_timeline, connector.recovery.defers_adoption) = (false, false, false);
         connector.auto_init &= status.snapshot().sessions == 0;
         let mut is_resolved = false;
         if is_gap(&error) {
@@ -51,6 +55,8 @@ pub(in crate::connector) async fn run(
                     is_resolved = true;
                 }
                 Err(RecoveryError::Publishing(cause)) => error = *cause,
+                // A slot that is taken over has no progress to recover from, and its own error names the fix.
+                Err(_) if connector.slot_start_lsn.is_some() && matches!(error, ConnectorError::Postgres(_)) => {}
                 Err(refusal) => error = ConnectorError::other(refusal),
             }
         }

@@ -1,4 +1,4 @@
-//! Checks that the outbox keeps its published rows, while backups rely on the table instead of a copy of the slot.
+//! Checks that the outbox keeps its published rows, because a recovery and the backups rely on that.
 //!
 //! The publication sends no deletes, and the statistics cannot distinguish the service's deletes from pruning. So it looks up
 //! each second's new rows, and every few seconds a sample of earlier ones.
@@ -120,7 +120,7 @@ impl RowWatch {
             if matches!(note.load(control, &connector.slot).await, Ok(0)) {
                 note.store(control, &connector.slot, now_ms()).await;
                 tracing::info!(
-                    "the service emits logical messages or deletes outbox rows, so backups now keep a copy of the slot"
+                    "the service emits logical messages or deletes outbox rows, so a recovery now waits for a person, and any backups now keep a copy of the slot"
                 );
             }
             self.has_stored_note = true;

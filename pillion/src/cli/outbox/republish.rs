@@ -9,7 +9,7 @@ use pillion_cdc::admin::republish::{
     Plan, RepublishError, RepublishFrom, Republished, republish_row, republishes_older,
 };
 use pillion_cdc::shell_word;
-use pillion_cdc::subscription::{SubscriptionConfig, remembered_for};
+use pillion_cdc::subscription::{SubscriptionConfig, recognized_age};
 use pillion_console::problems::commands;
 use pillion_trace_context::causes;
 use serde_json::{Value, json};
@@ -104,7 +104,7 @@ impl Republish {
         client.shutdown().await;
         for config @ SubscriptionConfig { name, .. } in &all {
             anyhow::ensure!(
-                !republishes_older(&one.config, from, remembered_for(config).await, config.topic_filter()).await?,
+                !republishes_older(&one.config, from, recognized_age(config).await, config.topic_filter()).await?,
                 "some rows are older than the ids that subscription {name} remembers (deduplicate.retention.ms), so they \
                  could take effect again. Nothing was published. Choose a later --from, or add --force"
             );

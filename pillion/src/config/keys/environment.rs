@@ -6,12 +6,13 @@ use super::{BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, KEYS, LISTENERS, LOG_DIRS, POST
 use crate::config::named;
 
 /// Flags whose names people will look for in the environment, and the keys they stand for.
-const ALIASES: [(&str, &str); 5] = [
+const ALIASES: [(&str, &str); 6] = [
     ("PILLION_DATA_DIR", LOG_DIRS),
     ("PILLION_LISTEN", LISTENERS),
     ("PILLION_POSTGRES", POSTGRES_URL),
     ("PILLION_CLUSTER", CLUSTER_POSTGRES),
     ("PILLION_BOOTSTRAP", BOOTSTRAP_SERVERS),
+    ("PILLION_TABLE", super::TABLE_INCLUDE_LIST),
 ];
 
 /// Variables that something else than the configuration reads.

@@ -7,6 +7,7 @@ fn a_variable_names_the_connector_and_the_longest_key_that_fits() {
         ("PILLION_CONNECTOR_OLD_ORDERS_TABLE_INCLUDE_LIST", "old_orders", "table.include.list"),
         ("PILLION_CONNECTOR_ORDERS_POSTGRES_URL", "orders", "postgres.url"),
         ("PILLION_CONNECTOR_ORDERS_POSTGRES", "orders", "postgres.url"),
+        ("PILLION_CONNECTOR_A_TABLE", "a", "table.include.list"),
     ] {
         assert_eq!(variable(variable_name), Some((connector.to_owned(), key)), "{variable_name}");
     }

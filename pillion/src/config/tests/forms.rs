@@ -138,6 +138,8 @@ fn another_separator_or_a_comment_is_refused() {
         ("topic.creation.g.exclude", "'a;b'", "with commas"),
         ("message.key.columns", "'public.a:x,y,public.b:z'", "a semicolon between tables"),
         ("table.exclude.list", r#""a\n# b\nc""#, "a line break"),
+        ("column.exclude.list", r#""(?x)a.b.c\na.b.d""#, "a line break"),
+        ("subscription.s.topics.pattern", "['(?x) a # c', 'b']", "the flag x"),
         ("table.exclude.list", "'a, # one'", "cannot have comments"),
         ("subscription.s.topics.pattern", "'a# or b'", "cannot have comments"),
         ("super.users", r#""User:CN=a,O=b\nUser:c""#, "use semicolons"),

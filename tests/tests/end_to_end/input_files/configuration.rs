@@ -114,9 +114,9 @@ async fn a_member_of_a_replica_set_has_its_own_defaults_and_keys() {
         let all = member.pillion(&[&["config", "--json", "--config", "p.toml"], flags].concat()).await;
         all.has(&[("on.failure", expected)]);
     }
-    for (file, key) in [([url, lossless], "cluster.postgres.lossless"), ([lossless, url], "cluster.postgres")] {
+    for file in [[url, lossless], [lossless, url]] {
         let outcome = config_of("p.toml", file.join("\n")).await;
-        outcome.fails_with(&[&format!("put this key in quotes: \"{key}\"")]);
+        outcome.fails_with(&["put this key in quotes: \"cluster.postgres.lossless\""]);
         assert!(!outcome.stderr.contains("hunter2"));
     }
 }

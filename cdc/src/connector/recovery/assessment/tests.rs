@@ -120,6 +120,7 @@ fn unclear_evidence_is_a_doubt() {
         ("new address", lost_slot().with(|it| it.facts.address = "other".to_owned()), moved),
         ("no address", lost_slot().with(|it| it.anchored.anchor.address.clear()), Doubt::BegunByPerson),
         ("no witness", lost_slot().with(|it| it.anchored.anchor.current.witnesses.clear()), Doubt::NoWitness),
+        ("deleted rows", lost_slot().with(|it| it.anchored.anchor.lacks_rows = true), Doubt::DeletedRows),
         ("messages", lost_slot().with(|it| it.anchored.anchor.has_messages = true), Doubt::Messages),
         ("sixth recovery", lost_slot().with(|it| it.anchored.anchor.recoveries = 5), Doubt::RepeatedLoss),
     ] {
