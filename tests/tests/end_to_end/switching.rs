@@ -156,7 +156,7 @@ async fn a_slot_without_a_snapshot_is_created_only_at_the_first_start() -> Resul
     let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
         WHERE slot_name = 'debezium' AND NOT active";
     wait_for("the slot to be free", || async { Ok(client.query_opt(drop, &[]).await?) }).await?;
-    assert!(connector().fail().await?.contains("slot debezium does not exist"));
+    assert!(connector().halting().fail().await?.contains("slot debezium does not exist"));
     Ok(())
 }
 

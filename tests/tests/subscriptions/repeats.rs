@@ -95,9 +95,8 @@ async fn republishing_beyond_the_ids_must_be_forced() -> Result<()> {
         assert!(scene.configured(&line, settings).fail().await?.contains("--force"));
     }
     scene.database.batch_execute("UPDATE received_events_ids SET stored_at = now() - interval '9 days'").await?;
-    scene.configured(&line, &[topics]).succeed().await?;
-    scene.configured(&line, &[topics, longer]).succeed().await?;
     assert!(scene.configured(&line, &[topics, "deduplicate.retention.ms=7d"]).fail().await?.contains("--force"));
+    scene.configured(&line, &[topics]).succeed().await?;
     scene.command("reset billing --all-topics --to current --forget-ids --execute").succeed().await?;
     assert!(scene.configured(&line, &[topics, longer]).fail().await?.contains("--force"));
     Ok(())

@@ -304,7 +304,8 @@ impl PostgresSource {
             self.stale_slot_cleaner = Some(Arc::new(AbortOnDropHandle::new(cleaner)));
         }
         in_time(walsender.use_charset(charset)).await?;
-        if self.connector.recovers() && !self.connector.capture.is_enabled() {
+        // A slot that is taken over has no progress from which to recover.
+        if self.connector.recovers() && !self.connector.capture.is_enabled() && !self.connector.takes_slot_over() {
             in_time(walsender.refuse_lost_changes()).await?;
         } else if !self.may_skip_early_changes(control).await.map_err(of_control)? {
             in_time(walsender.refuse_skipped_changes()).await?;
