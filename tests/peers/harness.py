@@ -194,7 +194,11 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="P
 
 
 # Kafka's values of the settings whose defaults differ in pillion.
-KAFKA_DEFAULTS = {"transaction.visibility": "all", "log.retention.basis": "timestamp", "offsets.retention.minutes": 10080}
+KAFKA_DEFAULTS = {
+    "transaction.visibility": "all",
+    "log.retention.basis": "timestamp",
+    "offsets.retention.minutes": 10080,
+}
 
 
 def any_broker(program, folder, settings=None, **listener):
