@@ -31,6 +31,8 @@ fn volume(bytes: u64) -> SimulatedDisk {
 /// A broker with the default free-space floor.
 fn start(disk: &SimulatedDisk, settings: &[(&str, &str)]) -> TestBroker {
     let mut config = BrokerConfig::new("/data", "127.0.0.1:0");
+    // These tests make records expire by giving them old timestamps.
+    config.set("log.retention.basis", "timestamp").expect("the setting is valid");
     settings.iter().for_each(|(key, value)| config.set(key, value).expect("the setting is valid"));
     TestBroker::try_start(Arc::new(disk.clone()), config).expect("the broker starts")
 }

@@ -54,6 +54,7 @@ impl Scene {
         for (name, value) in self.kind.1.iter().filter_map(|setting| setting.split_once('=')) {
             config.set(name, value)?;
         }
+        config.set("on.gap", "stop")?;
         Ok(Connector::new(ConnectorConfig { auto_init: true, ..config }))
     }
 

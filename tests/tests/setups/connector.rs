@@ -46,7 +46,7 @@ impl Connector {
 
     fn command(&self, arguments: &[&str], url: &str) -> Pillion {
         let command = Pillion::default().args(arguments).args(["--postgres", url]).envs([("RUST_BACKTRACE", "0")]);
-        command.set([format!("table.include.list={}", self.include_list)]).set(&self.settings)
+        command.halting().set([format!("table.include.list={}", self.include_list)]).set(&self.settings)
     }
 
     /// Runs a command as the connector's role, or with another URL.
@@ -66,7 +66,7 @@ impl Connector {
 
     pub(crate) fn start(&mut self, flags: &[&str]) -> Result<()> {
         if self.process.is_none() {
-            self.process = Some(self.command(&[&["cdc"], flags].concat(), &self.url).halting().spawn()?);
+            self.process = Some(self.command(&[&["cdc"], flags].concat(), &self.url).spawn()?);
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ async fn a_restore_before_the_oldest_checkpoint_stops_delivery() -> Result<()> {
     abort(&scene, "!").await?;
     scene.produce("f").await?;
 
-    let running = scene.subscribe(&[])?;
+    let running = scene.subscribe(&["deduplicate.retention.ms=7d"])?;
     running.log_with("--topic orders:0 --to TIME").await?;
     scene.command("reset billing --topic orders:0 --to 2020-01-01T00:00:00Z --execute").succeed().await?;
     scene.until_received("a b c d e f").await

@@ -48,6 +48,10 @@ const FIELDS_OF_GAPS: &[(&str, &str)] = &[
     ("DescribeShareGroupOffsetsResponse", ", lag: -1"),
     ("InitProducerIdRequest", ", enable_2_pc: false, keep_prepared_txn: false"),
     ("InitProducerIdResponse", ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1"),
+    // Our own tagged field, which their codec passes on without knowing it.
+    ("ProduceRequest", ", commits: false"),
+    ("ProduceRequest", ", commits: true"),
+    ("ProduceRequest", r#", unknown_tagged_fields:{28780: b"\x01"}"#),
     ("ShareAcknowledgeRequest", ", is_renew_ack: false"),
     ("ShareAcknowledgeResponse", ", acquisition_lock_timeout_ms: 0"),
     ("ShareFetchRequest", ", share_acquire_mode: 0, is_renew_ack: false"),

@@ -96,10 +96,14 @@ async fn the_copies_follow_on_gap() -> Result<()> {
     let project = Project::new(TEN_SLOTS, "on.gap = 'recover'").await?;
     let mut running = project.run_with_history().await?;
     for (from, to, count, number) in [("'recover'", "'stop'", 2, 4), ("'stop'", "'recover'", 0, 6)] {
+        project.stop(running).await?;
+        project.edit("machine.toml", from, to)?;
+        running = project.run().await?;
+        until_healthy(&running).await?;
+        project.command("backup now").succeed().await?;
         project.send(number..=number).await?;
         project.until_confirmed().await?;
         project.lose_volume(running).await?;
-        project.edit("machine.toml", from, to)?;
         project.send(number + 1..=number + 1).await?;
         running = project.run().await?;
         project.assert_delivered(&running, number + 1).await?;
