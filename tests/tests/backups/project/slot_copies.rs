@@ -112,7 +112,8 @@ async fn the_copies_follow_on_gap() -> Result<()> {
         project.command("backup now").succeed().await?;
         assert_eq!(copies(&project.orders().await?).await?.len(), count);
         let rehearsal = project.command(&format!("restore --json --data-dir {number} --backup {}", older["number"]));
-        assert_eq!(rehearsal.json().await?["warnings"], serde_json::json!([]));
+        // Without a recovery, only the newest backup has a copy from which to continue.
+        assert_eq!(rehearsal.json().await?["warnings"] == serde_json::json!([]), count == 0);
     }
     Ok(())
 }
