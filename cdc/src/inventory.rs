@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
+use crate::catalog::{MAY_READ_UNNAMED, Selector};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, PostgresUrl, TableName, ask};
@@ -18,6 +18,11 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A slot that has decoded nothing may never have had a connector, so its time of inactivity does not suggest a restart.
 const DATABASE: &str = "SELECT pg_postmaster_start_time() - 'epoch' || current_database() AS identity,
+    ARRAY(SELECT name FROM (SELECT 'pillion' UNION SELECT nspname::text FROM pg_namespace WHERE starts_with(nspname, 'pillion_')) s (name)
+        LEFT JOIN pg_namespace n ON nspname = name LEFT JOIN pg_class c ON relnamespace = n.oid AND relname = 'notes'
+        WHERE NOT coalesce(has_schema_privilege(n.oid, 'USAGE')
+            AND coalesce(has_table_privilege(c.oid, 'INSERT'), has_schema_privilege(n.oid, 'CREATE')),
+            has_database_privilege(current_database(), 'CREATE')) LIMIT 1000) AS schemas_without_notes,
     pg_is_in_recovery() AS is_standby, ARRAY(SELECT to_json(slot) FROM (
         SELECT slot_name AS name, nullif(database, current_database()) AS other_database, active AS is_active, safe_wal_size AS spare_bytes,
             greatest(CASE WHEN wal_status = 'lost' THEN NULL WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
@@ -59,6 +64,8 @@ pub struct Inventory {
     pub other_slots: Vec<Slot>,
     /// The tables of received and scheduled events; empty on a standby.
     pub tables: Vec<Table>,
+    /// The schemas in which the login can neither write nor create the table of notes.
+    pub schemas_without_notes: Vec<String>,
     /// The privileges of anonymous roles on any table.
     pub grants: Vec<Grant>,
 }
@@ -220,7 +227,7 @@ async fn read(url: String, host: PostgresUrl) -> Option<Inventory> {
         // A denied query would be in the server's log every minute.
         let is_readable = format!(
             "SELECT to_json(CASE WHEN has_schema_privilege({}, 'USAGE')
-                THEN has_table_privilege({name}, 'SELECT') AND EXISTS (SELECT FROM pg_class c WHERE oid = to_regclass({name}) AND {HAS_TRUSTED_OWNER}) END)",
+                THEN has_table_privilege({name}, 'SELECT') AND EXISTS (SELECT FROM pg_class c WHERE oid = to_regclass({name}) AND {MAY_READ_UNNAMED}) END)",
             literal(&table.schema),
             name = literal(&name)
         );

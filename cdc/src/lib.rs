@@ -27,7 +27,6 @@ mod connector;
 mod handle;
 pub mod inventory;
 pub mod memory;
-pub mod ownership;
 mod postgres;
 pub mod preflight;
 mod progress;

@@ -18,9 +18,10 @@ use crate::postgres::profile::{ALTER_TABLE, SLOT_PEEK};
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
-use crate::progress::{DatabaseNote, NOTES_TABLE, SourceName, can_use_notes};
-use crate::setup::service::is_managed_schema;
-use crate::setup::{LOCK, notes, sending};
+use crate::progress::SourceName;
+use crate::setup::notes::{DatabaseNote, can_use_notes, notes_beside, notes_table, shared_notes_table};
+use crate::setup::schemas::is_managed_schema;
+use crate::setup::{LOCK, sending};
 use crate::source::polling::identity::{identify, streamed_system_id};
 use crate::subscription::{TABLE_COMMENT, function_names, table_names};
 
@@ -208,13 +209,25 @@ impl Removal {
         if !self.plan.slots.is_empty() {
             let may_replicate = "SELECT to_json(bool_or(rolname = current_user AND (rolsuper OR rolreplication)
                 OR rolname ~ '_(replication|superuser)$' AND pg_has_role(oid, 'MEMBER'))) FROM pg_roles";
-            self.require(self.value(may_replicate).await?, "replication slots")?;
+            let may_replicate = self.control.slots().await?.value(may_replicate).await?;
+            if may_replicate.as_deref() != Some("true") {
+                return Err(RemovalError(format!(
+                    "role {} may not drop replication slots, so nothing was changed. Set \
+                     PILLION_POSTGRES_REPLICATION_URL to the replication login of this server",
+                    self.control.url().for_replication().user()
+                )));
+            }
         }
         if !self.plan.slots.is_empty() || publication.is_some() {
             self.add_unpublished(slot, publication.as_ref()).await;
             let is_last = others.iter().all(|other| other.capture.is_enabled())
                 && found.slots.iter().all(|it| self.plan.slots.contains(&it.name));
-            self.add_notes(slot, is_last).await?;
+            let schemas = publication.iter().flat_map(|it| &it.tables).map(|table| table.schema.as_str());
+            let own = notes_beside(schemas);
+            if own != shared_notes_table() {
+                self.add_notes(&own, slot, others.iter().all(|other| notes_table(other) != own)).await?;
+            }
+            self.add_notes(&shared_notes_table(), slot, is_last).await?;
         }
         let Some(Publication { name, is_owned, publishes_deletes, tables }) = publication else { return Ok(()) };
         // An active slot of another process does not reveal its publication.
@@ -260,7 +273,7 @@ impl Removal {
             })?;
         }
         for slot in &self.plan.slots {
-            ask(self.control.client(), &format!("SELECT pg_drop_replication_slot({})", literal(slot))).await?;
+            self.control.slots().await?.drop_slot(slot).await?;
         }
         Ok(())
     }
@@ -289,7 +302,7 @@ impl Removal {
         if let Some(Publication { name, .. }) = publication {
             // A logical message is an event too, unless its prefix, which follows ten bytes, is one of pillion's own.
             let query = format!(
-                "SELECT CASE WHEN count(*) < {PEEKED_CHANGES_MAX}
+                "{SLOT_PEEK} SELECT CASE WHEN count(*) < {PEEKED_CHANGES_MAX}
                     THEN count(*) FILTER (WHERE chr(get_byte(data, 0)) IN ('I', 'U', 'D', 'T')
                         OR chr(get_byte(data, 0)) = 'M' AND substring(data FROM 11 FOR 7) <> 'pillion') END
                  FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX}, 'proto_version', '1', 'publication_names', {}, 'messages', 'true')",
@@ -297,7 +310,8 @@ impl Removal {
                 literal(&identifier(name))
             );
             // A slot that is missing or invalidated cannot be read.
-            count = self.value(&query).await.unwrap_or_default();
+            let peek = async { self.control.slots().await?.value(&query).await };
+            count = peek.await.ok().flatten().and_then(|text| text.parse().ok());
         }
         if count != Some(0) {
             let count = count.map_or("an unknown number".to_owned(), |count| count.to_string());
@@ -306,15 +320,15 @@ impl Removal {
     }
 
     /// Adds the connector's notes, or their table if no other connector uses it.
-    async fn add_notes(&mut self, slot: &str, is_last: bool) -> Result<()> {
-        if !can_use_notes(self.control.client(), &["SELECT", "DELETE"]).await? {
+    async fn add_notes(&mut self, notes: &TableName, slot: &str, is_last: bool) -> Result<()> {
+        if !can_use_notes(self.control.client(), notes, &["SELECT", "DELETE"]).await? {
             return Ok(());
         }
         if is_last {
-            return self.add_table(&notes::table()).await;
+            return self.add_table(notes).await;
         }
         let names = [DatabaseNote::Claim, DatabaseNote::EventsWithoutRows].map(|note| literal(&note.name(slot)));
-        self.plan.statements.push(format!("DELETE FROM {NOTES_TABLE} WHERE name IN ({});", names.join(", ")));
+        self.plan.statements.push(format!("DELETE FROM {notes} WHERE name IN ({});", names.join(", ")));
         Ok(())
     }
 
@@ -373,7 +387,7 @@ impl Removal {
             return Ok(());
         }
         Err(RemovalError(format!(
-            "role {} may not drop {object}, so nothing was changed. Use an administrator's database URL, as for the setup: \
+            "role {} may not drop {object}, so nothing was changed. Use the database URL of its owner or an administrator: \
              put it into the service's variable, or pass it with --postgres",
             self.control.url().user()
         )))

@@ -15,8 +15,8 @@ use crate::handle::Connector;
 use crate::postgres::profile::MONITOR;
 use crate::postgres::{Control, ControlError, Lsn, TableName, ask};
 use crate::preflight::{slot_made_at, slot_state};
-use crate::progress::DatabaseNote;
 use crate::publish::inspection::has_published;
+use crate::setup::notes::DatabaseNote;
 use crate::status::State;
 use crate::subscription::SubscriptionConfig;
 
@@ -100,7 +100,7 @@ async fn check_streamed(
     let is_recoverable = slot != Slot::Usable
         && recovers(config)
         && has_rows(control, catalog).await?
-        && DatabaseNote::EventsWithoutRows.load(control, &config.slot).await? == 0;
+        && DatabaseNote::EventsWithoutRows.load(control, config).await? == 0;
     Ok(slot.verdict(&config.slot, is_recoverable))
 }
 

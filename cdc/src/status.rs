@@ -16,6 +16,7 @@ pub(crate) mod contexts;
 pub(crate) mod destinations;
 mod flow;
 mod gap;
+pub(crate) mod ignored_messages;
 mod lineage;
 pub(crate) mod moved_keys;
 mod schedule;
@@ -131,6 +132,7 @@ struct Shared {
     sessions: AtomicU64,
     last_error_time_ms: AtomicI64,
     unexpanded_payloads: AtomicU64,
+    ignored_messages: Mutex<ignored_messages::IgnoredMessages>,
     unreadable_contexts: Mutex<contexts::UnreadableContexts>,
     untraced_events: Mutex<untraced::UntracedEvents>,
     moved_keys: Mutex<Vec<moved_keys::MovedKeys>>,

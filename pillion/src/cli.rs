@@ -24,7 +24,6 @@ mod dev;
 mod dismiss;
 mod doctor;
 mod duration;
-mod exposure;
 mod flags;
 mod generate;
 mod group;
@@ -49,6 +48,7 @@ mod security;
 mod security_init;
 mod service_sections;
 mod setup;
+mod setup_target;
 mod spellings;
 mod status;
 mod subscription;
@@ -79,7 +79,7 @@ Getting started:
   pillion dev             run it with a local PostgreSQL
 
 In production, with the variables that pillion.toml names:
-  pillion setup --role relay --apply   create the tables, and a database role for pillion
+  pillion setup --apply                create the tables and the replication slots
   pillion run                          publish and deliver the events
 
 To retry, redeliver, replay, republish, recover or repair events, see docs/which-command.md.

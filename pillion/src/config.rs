@@ -41,8 +41,8 @@ pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
     AUTO_INIT, BACKUP_URL, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, LISTENERS, LOG_DIRS, POSTGRES_URL,
-    PUBLICATION_NAME, Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys,
-    environment_name,
+    PUBLICATION_NAME, Part, REPLICATION_URL, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST,
+    all as keys, environment_name,
 };
 pub(crate) use layers::variables::{use_variables, value_of as variable};
 pub(crate) use layers::{Layers, Origin};

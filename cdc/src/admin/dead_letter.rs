@@ -20,8 +20,10 @@ use crate::catalog::{Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::REPLAY;
 use crate::postgres::quoting::{identifier, literal};
-use crate::postgres::{Client, Control, ControlError};
-use crate::progress::{NOTES_TABLE, SourceName, can_use_notes};
+use crate::postgres::{Client, Control, ControlError, TableName};
+use crate::progress::SourceName;
+use crate::setup::notes::{notes_table, readable_notes};
+use crate::setup::own_schema::{prepare_notes, setup_advice};
 use crate::source::polling::identity;
 
 #[cfg(test)]
@@ -75,6 +77,17 @@ pub enum WriteBackError {
     /// The record is no dead letter.
     #[error("the record is not a dead letter written by the connector")]
     NotADeadLetter(#[from] serde_json::Error),
+    /// The replay could not be recorded, and so could happen twice.
+    #[error("the replay would be recorded in table {table}, which this role cannot create or use. {advice}")]
+    NoNotes {
+        /// The table of notes.
+        table: TableName,
+        /// The command that sets it up.
+        advice: String,
+    },
+    /// The connector would ignore the message.
+    #[error("the dead letter is a logical message, which this connector does not publish. Set message.prefix first")]
+    MessagesOff,
     /// It has neither a row nor a message.
     #[error("the dead letter has no row")]
     NoRow,
@@ -188,6 +201,7 @@ impl<'a> RowWriter<'a> {
     pub(super) async fn write(&self, corrected: &[&String]) -> Result<(bool, Attempt), WriteBackError> {
         let (Self { config, letter, .. }, client) = (self, self.control.client());
         let is_replaced = match letter.message.as_ref().filter(|_| letter.table == EMITTED) {
+            Some(_) if config.published_message_prefix().is_none() => return Err(WriteBackError::MessagesOff),
             Some(emitted) => {
                 client.batch_execute(&format!("begin; {REPLAY} {DURABLE}")).await?;
                 let emit = "select pg_logical_emit_message(true, $1, $2)::text";
@@ -206,37 +220,28 @@ impl<'a> RowWriter<'a> {
         let client = self.control.client();
         let mut query =
             "select from pg_description where classoid = 'pg_largeobject'::regclass and description = $1".to_owned();
-        if can_use_notes(client, &["SELECT"]).await? {
-            query += &format!(" union all select from {NOTES_TABLE} where name = $1");
+        if let Some(notes) = readable_notes(client, self.config).await? {
+            query += &format!(" union all select from {notes} where name = $1");
         }
         Ok(!client.query(&query, &[&receipt]).await?.is_empty())
     }
 
+    /// Creates the table of receipts if it is missing. Call it before the transaction begins.
+    pub(super) async fn prepare_receipt(&self) -> Result<(), WriteBackError> {
+        if prepare_notes(&self.control, self.config).await? {
+            return Ok(());
+        }
+        Err(WriteBackError::NoNotes { table: notes_table(self.config), advice: setup_advice(self.config) })
+    }
+
     /// Adds a receipt to the open transaction. Returns false if it exists already.
-    ///
-    /// Without the table of notes, a receipt is the comment of an empty large object, which a role can create without a grant.
     pub(super) async fn add_receipt(&self, receipt: &str) -> Result<bool, WriteBackError> {
         let client = self.control.client();
-        let lock = "select has_function_privilege('lo_create(oid)', 'execute') from pg_advisory_xact_lock(hashtextextended($1, 0))";
-        let may_create: bool = client.query_one(lock, &[&receipt]).await?.try_get(0)?;
+        client.query_one("select from pg_advisory_xact_lock(hashtextextended($1, 0))", &[&receipt]).await?;
         if self.has_receipt(receipt).await? {
             return Ok(false);
         }
-        if can_use_notes(client, &["SELECT", "INSERT"]).await? {
-            client.execute(&format!("insert into {NOTES_TABLE} (name) values ($1)"), &[&receipt]).await?;
-            return Ok(true);
-        }
-        if !may_create {
-            tracing::warn!("the replay has no receipt and can be repeated, because the role may not execute lo_create");
-            return Ok(true);
-        }
-        let object: u32 = client.query_one("select lo_create(0)", &[]).await?.try_get(0)?;
-        // Without the grant, pg_dump would fail for other roles.
-        let describe = format!(
-            "comment on large object {object} is {}; grant select on large object {object} to public",
-            literal(receipt)
-        );
-        client.batch_execute(&describe).await?;
+        client.execute(&format!("insert into {} (name) values ($1)", notes_table(self.config)), &[&receipt]).await?;
         Ok(true)
     }
 

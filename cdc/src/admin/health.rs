@@ -9,8 +9,8 @@ use super::coverage::{Coverage, PruneError};
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::STATUS;
-use crate::postgres::quoting::array;
-use crate::postgres::{Control, ControlError, Lsn, TableName};
+use crate::postgres::quoting::{array, literal};
+use crate::postgres::{Control, ControlError, Lsn, SlotControl, TableName};
 use crate::preflight::{self, SlotState};
 use crate::progress::Progress;
 use crate::publish::inspection::{self, ClusterHealth};
@@ -146,15 +146,18 @@ async fn rows_waiting(
 }
 
 async fn slot_health(control: &Control, name: &str, server: Lsn, state: SlotState) -> Result<SlotHealth, ControlError> {
-    let query = "select extract(epoch from coalesce(r.replay_lag,
+    let query = format!(
+        "select extract(epoch from coalesce(r.replay_lag,
                 case when s.active_pid is null then now() - (to_jsonb(s)->>'inactive_since')::timestamptz end))::float8,
             (select nullif(setting, '-1')::int8 from pg_settings where name = 'max_slot_wal_keep_size')
-        from pg_replication_slots s left join pg_stat_replication r on r.pid = s.active_pid where s.slot_name = $1";
-    let row = control.client().query_opt(query, &[&name]).await?;
-    let (seconds, megabytes): (Option<f64>, Option<i64>) = match &row {
-        Some(row) => (row.try_get(0)?, row.try_get(1)?),
-        None => (None, None),
-    };
+        from pg_replication_slots s left join pg_stat_replication r on r.pid = s.active_pid where s.slot_name = {}",
+        literal(name)
+    );
+    // Only the replication login sees the lag in seconds. The other figures must not depend on its password.
+    let rows = control.slots().await.unwrap_or(SlotControl::Shared(control)).query(&query).await?;
+    let value = |index: usize| rows.first().and_then(|row| row.get(index));
+    let seconds: Option<f64> = value(0).and_then(|text| text.parse().ok());
+    let megabytes: Option<i64> = value(1).and_then(|text| text.parse().ok());
     let lag_bytes = server.bytes_since(state.confirmed_flush);
     let lag = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     Ok(SlotHealth {

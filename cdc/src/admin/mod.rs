@@ -6,7 +6,6 @@ pub mod coverage;
 pub mod dead_letter;
 pub mod destinations;
 pub mod doctor;
-pub mod grants;
 pub mod health;
 mod holder;
 pub mod letters;

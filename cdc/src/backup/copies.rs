@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::error::{SlotCopyError, within};
 use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::handle::Connector;
-use crate::postgres::{Control, ControlError};
+use crate::postgres::quoting::literal;
+use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{SlotState, slot_made_at, slot_state};
 use crate::progress::copy_name::{parse, prefix};
 use crate::status::{RestoreSource, SlotSession, State};
@@ -126,8 +127,10 @@ pub async fn copy_slot(connector: &Connector, history: &str, number: u64) -> Res
     within(TIMEOUT, async {
         let (control, session, state) = connect_as_holder(connector).await?;
         drop_if_exists(&control, &slot, &name).await?;
-        let copy = "select (lsn - '0/0')::int8 from pg_copy_logical_replication_slot($1::name, $2::name, false)";
-        let lsn = control.client().query_one(copy, &[&slot, &name]).await?.try_get::<_, i64>(0)?.cast_unsigned();
+        let (from, to) = (literal(&slot), literal(&name));
+        let copy = format!("select lsn from pg_copy_logical_replication_slot({from}, {to}, false)");
+        let position = control.slots().await?.value(&copy).await?.unwrap_or_default();
+        let lsn = position.parse::<Lsn>().map_err(|_| ControlError::Answer(position))?.as_u64();
         let (system_id, timeline) = (session.server.system_id, session.server.timeline);
         Ok(SlotCopy { slot, name, system_id, timeline, lsn, published_lsn: lsn, failover: state.is_failover })
     })
@@ -196,8 +199,11 @@ async fn connect_as_holder(connector: &Connector) -> Result<(Control, SlotSessio
 
 async fn drop_if_exists(control: &Control, slot: &str, name: &str) -> Result<(), SlotCopyError> {
     parse(slot, name).ok_or_else(|| SlotCopyError::NotACopy(name.to_owned()))?;
-    let statement = "select pg_drop_replication_slot(slot_name) from pg_replication_slots
-        where slot_name = $1 and database = current_database()";
-    control.client().execute(statement, &[&name]).await?;
+    let statement = format!(
+        "select pg_drop_replication_slot(slot_name) from pg_replication_slots
+        where slot_name = {} and database = current_database()",
+        literal(name)
+    );
+    control.slots().await?.query(&statement).await?;
     Ok(())
 }

@@ -16,9 +16,10 @@ use crate::postgres::profile::Profile;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, server};
 use crate::preflight::{self, SlotState, slot_state};
-use crate::progress::{DatabaseNote, Progress, RESTORE_GUIDE, SourceName, repair_advice};
+use crate::progress::{Progress, RESTORE_GUIDE, SourceName, repair_advice};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::setup;
+use crate::setup::notes::DatabaseNote;
 use crate::source::Resume;
 use crate::source::polling::identity;
 use crate::source::replication::recovery::sample;
@@ -115,7 +116,7 @@ async fn rewind(connector: &Connector, copies: &[SlotCopy]) -> Result<Rewind, Sl
             if connector.recovers()
                 && let Ok(now) = sample(&control).await
             {
-                DatabaseNote::Claim.store(&control, &connector.slot, now.time_ms).await;
+                DatabaseNote::Claim.store(&control, connector, now.time_ms).await;
             }
         }
         if connector.delivery == Delivery::AtLeastOnce {
@@ -207,7 +208,7 @@ async fn recreate(control: &Control, copy: &SlotCopy) -> Result<(), SlotCopyErro
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {slot};
          SELECT pg_copy_logical_replication_slot({name}, {slot}, false)"
     );
-    Ok(control.client().batch_execute(&statements).await?)
+    Ok(control.slots().await?.query(&statements).await.map(drop)?)
 }
 
 async fn advance(control: &Control, slot: &str, lsn: Lsn) -> Result<(), SlotCopyError> {
@@ -218,7 +219,7 @@ async fn advance(control: &Control, slot: &str, lsn: Lsn) -> Result<(), SlotCopy
         Profile::within(TIMEOUT),
         literal(slot)
     );
-    Ok(control.client().batch_execute(&statements).await?)
+    Ok(control.slots().await?.query(&statements).await.map(drop)?)
 }
 
 fn gap(config: &ConnectorConfig, slot: Option<&SlotState>, cause: &str) -> Rewind {

@@ -39,13 +39,13 @@ pub(crate) use storage::{Storage, StoredRelation};
 pub(crate) use table_set::TableSet;
 pub(crate) use type_catalog::{TypeCatalog, TypeDetails, TypeKind};
 
-/// Any role can put pillion's comment on its own table or view, and a query of it runs that role's code. In the stricter setup,
-/// which the search path identifies, the relation `c` is therefore read only if its owner is pillion's role, may create schemas,
-/// or owns a published table. An isolated service is none of these.
-pub(crate) const HAS_TRUSTED_OWNER: &str = "(current_setting('search_path') <> 'pg_catalog'
-    OR pg_has_role(c.relowner, current_user, 'MEMBER')
-    OR has_database_privilege(c.relowner, current_database(), 'CREATE')
-    OR EXISTS (SELECT FROM pg_publication_rel JOIN pg_class p ON p.oid = prrelid WHERE p.relowner = c.relowner))";
+/// Whether the relation `c` may be read although no setting names it. In a shared database, another service can put
+/// pillion's comment on a table or view, and a query of it runs that service's code. A single login that may replicate trusts
+/// every owner.
+pub(crate) const MAY_READ_UNNAMED: &str =
+    "(pg_has_role(c.relowner, current_user, 'MEMBER') OR pg_has_role(c.relowner, 'USAGE')
+    OR pg_has_role(c.relowner, (SELECT datdba FROM pg_database WHERE datname = current_database()), 'MEMBER')
+    OR EXISTS (SELECT FROM pg_roles WHERE rolname = current_user AND rolreplication))";
 
 /// Where the connector's rows come from.
 #[derive(Debug, Clone, PartialEq, Eq)]

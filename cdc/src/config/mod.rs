@@ -99,7 +99,7 @@ pub struct ConnectorConfig {
     /// Default `public.outbox`. With `capture=tables` these are the captured tables, and there is no default.
     pub tables: Vec<TableName>,
     /// `message.prefix`: the prefix under which `pg_logical_emit_message` stands for a row; `none` turns messages off.
-    /// Default `outbox`.
+    /// Default `none`.
     pub message_prefix: String,
     /// `bootstrap.servers`: `host:port` of one broker or more.
     pub bootstrap_servers: Vec<String>,
@@ -287,6 +287,11 @@ impl ConnectorConfig {
     pub fn published_message_prefix(&self) -> Option<&str> {
         let is_replicated = self.source_options.mode == SourceMode::Replication;
         (is_replicated && !self.capture.is_enabled() && self.message_prefix != "none").then_some(&self.message_prefix)
+    }
+
+    /// Whether logical messages are off only by default.
+    pub(crate) fn lacks_message_choice(&self) -> bool {
+        self.message_prefix == "none" && !self.capture.is_enabled() && !self.given.0.contains("message.prefix")
     }
 
     /// Whether a gap is filled without an operator. A recovery needs the progress that only exactly-once delivery stores.

@@ -32,8 +32,8 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
     Row::custom("table.include.list", text("comma-separated [schema.]table names or regular expressions").kind(List).verbatim().form(Form::Patterns),
         "public.outbox", |config, _, list| tables::parse_list(&list).map(|tables| config.tables = tables),
         "the outbox tables, or the captured tables, which have no default"),
-    Row::new("message.prefix", text("text, or none").verbatim(), "outbox", field!(message_prefix),
-        "the prefix of pg_logical_emit_message events to publish"),
+    Row::new("message.prefix", text("text, or none").verbatim(), "none", field!(message_prefix),
+        "the prefix of the pg_logical_emit_message events to publish, such as outbox; any role that may call that function can send them"),
     Row::new("client.id", text("text").verbatim(), "pillion-cdc", field!(client_id),
         "the client id that the connector sends to the cluster"),
 ], kafka::SETTINGS.nested(field!(kafka)), vec![

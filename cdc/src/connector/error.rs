@@ -34,6 +34,11 @@ pub enum ConnectorError {
         #[source]
         reason: PublishError,
     },
+    /// The connector may have published logical messages before, and `message.prefix` is not set.
+    #[error(
+        "the service seems to send events as logical messages, which are published only if message.prefix is set. Set message.prefix = \"outbox\" for this connector to publish them, or \"none\" to ignore them"
+    )]
+    MessageChoice,
     /// A table of the publication does not look like an outbox. Rows from before it changed are published.
     #[error(transparent)]
     Table(#[from] LayoutError),

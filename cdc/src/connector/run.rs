@@ -148,6 +148,13 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             publisher.close().await;
             return self.find_former_row(session, &server, row_lsn).await;
         }
+        if database.is_none()
+            && let Err(error) = start::check_message_choice(&self.connector, publisher.progress())
+        {
+            session.close().await;
+            publisher.close().await;
+            return Err(error);
+        }
         // A poller finds the rows of an added table by itself.
         if database.is_none()
             && let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.connector)).await

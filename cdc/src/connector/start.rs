@@ -5,6 +5,7 @@
 
 use md5::{Digest, Md5};
 
+use super::ConnectorError;
 use crate::config::{ConfigError, ConnectorConfig, Delivery, OnError, SnapshotMode, SourceMode};
 use crate::handle::Connector;
 use crate::postgres::{Lsn, ServerIdentity};
@@ -83,6 +84,18 @@ pub(crate) fn accepted_gap(
             format!("database system {is} replaced {was}, and the events before {confirmed} were skipped")
         }
     })
+}
+
+/// Fails if the stored progress shows that logical messages were published, and they are now off only by default.
+pub(crate) fn check_message_choice(connector: &Connector, stored: Option<&Progress>) -> Result<(), ConnectorError> {
+    let anchor = connector.status.progress().anchor();
+    if anchor.has_messages && connector.lacks_message_choice() {
+        return Err(ConnectorError::MessageChoice);
+    }
+    let has_anchor = anchor.current.horizon.xid != 0;
+    let is_unknown = connector.delivery == Delivery::AtLeastOnce || stored.is_some() && !has_anchor;
+    connector.status.set_message_history_unknown(is_unknown);
+    Ok(())
 }
 
 /// Keeps the mark if a session that starts at `published` continues exactly where `stored` ended, or else begins a new one.

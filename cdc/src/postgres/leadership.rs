@@ -8,7 +8,7 @@
 use pillion_trace_context::causes;
 
 use super::quoting::literal;
-use super::sql::Client;
+use super::{Control, SlotControl};
 
 /// One epoch in which a connector's process leads its replica set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,18 +35,24 @@ impl Leadership {
 
     /// Terminates the sessions of earlier epochs, and waits up to a second for each to end. A role may do that to its own
     /// sessions. After a failure, the connector waits for the slot as a standby.
-    pub(crate) async fn evict_predecessors(&self, client: &Client) {
+    pub(crate) async fn evict_predecessors(&self, control: &Control) {
         let query = format!(
-            "SELECT pg_terminate_backend(pid, 1000) FROM pg_locks
+            "SELECT pg_terminate_backend(pid, 1000) FROM pg_locks JOIN pg_stat_activity USING (pid)
              WHERE locktype = 'advisory' AND objsubid = 2 AND classid = {}::oid AND objid::int8 < {}
-               AND database = (SELECT oid FROM pg_database WHERE datname = current_database())",
+               AND datname = current_database() AND pg_has_role(usesysid, 'USAGE')",
             self.key, self.epoch
         );
-        match client.query(&query, &[]).await {
-            Ok(sessions) if sessions.is_empty() => {}
-            Ok(_) => tracing::info!("terminated the previous leader's PostgreSQL session"),
-            Err(error) => {
-                tracing::debug!(reason = causes::text(&error), "cannot terminate the previous leader's session");
+        let mut logins = vec![Ok(SlotControl::Shared(control))];
+        if control.url().replication_user().is_some() {
+            logins.push(control.slots().await);
+        }
+        for login in logins {
+            match async { login?.query(&query).await }.await {
+                Ok(sessions) if sessions.is_empty() => {}
+                Ok(_) => tracing::info!("terminated the previous leader's PostgreSQL session"),
+                Err(error) => {
+                    tracing::debug!(reason = causes::text(&error), "cannot terminate the previous leader's session");
+                }
             }
         }
     }

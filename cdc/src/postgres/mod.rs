@@ -15,12 +15,13 @@ mod replica_sets;
 pub(crate) mod server;
 mod sql;
 mod tls;
+mod transport;
 mod url;
 pub(crate) mod walsender;
 
 pub(crate) use charset::Charset;
 pub use control::ControlError;
-pub(crate) use control::{Control, ask};
+pub(crate) use control::{Control, EXCEEDS_OWNER, SlotControl, ask};
 pub(crate) use leadership::Leadership;
 pub use lsn::{Lsn, ParseLsnError};
 pub use quoting::{TableName, TableNameError};

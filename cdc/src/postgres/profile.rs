@@ -62,6 +62,8 @@ pub(crate) const SLOT_PEEK: Profile = Profile::within(Duration::from_secs(30));
 pub(crate) const PRUNE: Profile = Profile { lock: Some(2000), settings: &["timezone='UTC'", "datestyle=ISO"], ..BASE };
 /// The service's transactions queue up while such a statement waits for its lock.
 pub(crate) const ALTER_TABLE: Profile = Profile { lock: Some(800), ..BASE };
+/// A step of the setup gives way as soon, but may have to move many rows.
+pub(crate) const MIGRATION: Profile = Profile { statement: Some(1_800_000), ..ALTER_TABLE };
 pub(crate) const DROP_PARTITION: Profile = Profile { lock: Some(500), settings: &[ALL_ROWS], ..BASE };
 pub(crate) const ALTER_PUBLICATION: Profile = Profile { lock: Some(200), ..BASE };
 /// The service's writes wait for this transaction, and each of its statements must see all rows.

@@ -52,7 +52,7 @@ pub struct TableNameError(String);
 
 impl TableName {
     /// Whether this entry of `table.include.list` uses regular expression syntax. No table is created for such an entry.
-    pub(crate) fn is_pattern(&self) -> bool {
+    pub fn is_pattern(&self) -> bool {
         let has_syntax = |part: &str| part.contains(['\\', '*', '+', '?', '(', ')', '[', ']', '{', '}', '|', '^']);
         self.schema.is_empty() || has_syntax(&self.schema) || has_syntax(&self.name) || self.name.ends_with('$')
     }

@@ -5,7 +5,7 @@ use crate::catalog::{Attribute, Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
-use crate::postgres::{Client, ControlError, ask};
+use crate::postgres::{Control, ControlError};
 use crate::router::RouterOptions;
 
 /// `bigint`, `timestamp`, `timestamptz` (pg_type.dat): what a record's timestamp can be made of.
@@ -46,15 +46,16 @@ pub(crate) fn check(catalog: &Catalog, config: &ConnectorConfig) -> Vec<CheckFai
 
 /// The failures that keep a connector from starting, because its next row is certain to fail.
 pub(crate) async fn at_start(
-    client: &Client,
+    control: &Control,
     catalog: &Catalog,
     config: &ConnectorConfig,
 ) -> Result<Vec<CheckFailure>, ControlError> {
+    let client = control.client();
     let mut missing = Vec::new();
     for failure in check(catalog, config) {
         if let CheckFailure::Column(error) | CheckFailure::ColumnNotPublished { error, .. } = &failure
             && !config.tolerates_missing_columns
-            && !may_have_backlog(client, config, &error.column).await?
+            && !may_have_backlog(control, config, &error.column).await?
         {
             missing.push(failure);
         }
@@ -73,7 +74,7 @@ pub(crate) async fn at_start(
 }
 
 /// Whether the slot may hold rows from before the column was renamed or dropped. Those are published first.
-async fn may_have_backlog(client: &Client, config: &ConnectorConfig, column: &str) -> Result<bool, ControlError> {
+async fn may_have_backlog(control: &Control, config: &ConnectorConfig, column: &str) -> Result<bool, ControlError> {
     let query = format!(
         "{SLOT_PEEK} SELECT FROM pg_logical_slot_peek_binary_changes({}, NULL, {PEEKED_CHANGES_MAX},
              'proto_version', '1', 'publication_names', {})
@@ -83,7 +84,8 @@ async fn may_have_backlog(client: &Client, config: &ConnectorConfig, column: &st
         literal(&identifier(&config.publication)),
         literal(column)
     );
-    Ok(slot::read(client, &config.slot).await?.is_some() && !ask(client, &query).await.is_ok_and(|it| it.is_empty()))
+    let peek = async { control.slots().await?.query(&query).await };
+    Ok(slot::read(control.client(), &config.slot).await?.is_some() && !peek.await.is_ok_and(|rows| rows.is_empty()))
 }
 
 /// Types that work for now.

@@ -19,7 +19,7 @@ pub enum CheckFailure {
     },
     /// The role may not replicate.
     #[error(
-        "role {role} lacks the replication privilege. Run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure as a member of azure_pg_admin; on RDS and Aurora, run `GRANT rds_replication TO {quoted}`). If your provider does not allow that, set source.mode = \"polling\"",
+        "role {role} lacks the replication privilege. Set postgres.replication.url to a login that has it, as in docs/project.md. If {role} is meant to be that login, run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure as a member of azure_pg_admin; on RDS and Aurora, run `GRANT rds_replication TO {quoted}`). If your provider does not allow that, set source.mode = \"polling\"",
         quoted = identifier(role)
     )]
     Role {

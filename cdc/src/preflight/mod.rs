@@ -8,6 +8,7 @@ pub(crate) mod columns;
 pub(crate) mod failover;
 mod failure;
 mod identity;
+pub(crate) mod messages;
 mod publication;
 pub(crate) mod schemas;
 pub(crate) mod server;

@@ -12,13 +12,13 @@ const STANDBY_VERSION_MIN: i32 = 16;
 pub(crate) async fn check(control: &Control) -> Result<Vec<CheckFailure>, ControlError> {
     let (client, mut failures) = (control.client(), Vec::new());
     // Managed servers give no REPLICATION attribute away, but membership in a role of theirs that stands for it.
-    let query = "select current_setting('wal_level'), current_user::text,
-        exists (select from pg_roles r where r.rolname = current_user and (r.rolsuper or r.rolreplication))
-        or exists (select from pg_roles r where r.rolname in ('rds_replication', 'rds_superuser')
-                   and pg_has_role(current_user, r.oid, 'member')),
+    let query = "select current_setting('wal_level'), coalesce($1, current_user::text),
+        (select rolsuper or rolreplication or exists (select from pg_roles g
+            where g.rolname in ('rds_replication', 'rds_superuser') and pg_has_role(r.oid, g.oid, 'member'))
+         from pg_roles r where r.rolname = coalesce($1, current_user::text)) is true,
         pg_is_in_recovery(), current_setting('server_version_num')::int / 10000,
         current_setting('effective_wal_level', true)";
-    let row = client.query_one(query, &[]).await?;
+    let row = client.query_one(query, &[&control.url().replication_user()]).await?;
     let found: String = row.try_get(0)?;
     let effective: Option<String> = row.try_get(5)?;
     if !can_decode(&found, effective.as_deref(), row.try_get(3)?) {

@@ -9,7 +9,6 @@
 
 pub(crate) mod anchor;
 pub(crate) mod copy_name;
-mod database_note;
 pub(crate) mod delta;
 pub(crate) mod gap;
 pub(crate) mod headers;
@@ -30,7 +29,6 @@ use bytes::Bytes;
 
 use crate::postgres::{Lsn, ServerIdentity};
 
-pub(crate) use database_note::{DatabaseNote, NOTES_TABLE, RECEIPT_PREFIX, can_use_notes};
 pub use overlap::Divergence;
 pub(crate) use overlap::Overlap;
 pub(crate) use reading::{ReadingError, read};

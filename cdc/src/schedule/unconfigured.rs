@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::report;
-use crate::catalog::{HAS_TRUSTED_OWNER, Selector};
+use crate::catalog::{MAY_READ_UNNAMED, Selector};
 use crate::config::ConnectorConfig;
 use crate::handle::Connector;
 use crate::postgres::{Client, Control, TableName};
@@ -17,7 +17,7 @@ const STATE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The start of the error for a table that must not be queried.
-const UNTRUSTED: &str = "an isolated service owns";
+const UNTRUSTED: &str = "another service owns";
 
 /// Logs such a table once the connector publishes, and then at intervals. It holds no connection in between.
 pub(super) async fn watch(connector: Connector) -> Infallible {
@@ -42,7 +42,9 @@ pub(crate) async fn further_tables(
     config: &ConnectorConfig,
 ) -> Option<Vec<(TableName, ConnectorConfig)>> {
     let query = format!(
-        "select nspname::text, relname::text, col_description(c.oid, attnum), {HAS_TRUSTED_OWNER}
+        "select nspname::text, relname::text, col_description(c.oid, attnum), {MAY_READ_UNNAMED} or exists (
+            select from pg_class o join pg_namespace s on s.oid = o.relnamespace where o.relowner = c.relowner
+                and col_description(c.oid, attnum) = '{DESTINATION}' || s.nspname || '.' || o.relname)
         from pg_description join pg_class c on c.oid = objoid join pg_namespace n on n.oid = relnamespace
         join pg_attribute on attrelid = c.oid and attname = 'deliver_at'
         where objoid >= 16384 and classoid = 'pg_class'::regclass and description = $1
@@ -82,7 +84,7 @@ pub(super) fn check_owner(table: &TableName, config: &ConnectorConfig) -> Result
         return Ok(());
     }
     Err(ScheduleError::NotReady(format!(
-        "{UNTRUSTED} {table}, so pillion does not read it. Make the administrator its owner only if it is a table \
+        "{UNTRUSTED} {table}, so pillion does not read it. Give it the outbox's owner only if it is a table \
          that runs none of the service's code, and then grant the service its rights on it again. Otherwise drop it, or remove its comment"
     )))
 }

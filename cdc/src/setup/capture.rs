@@ -1,7 +1,8 @@
 //! Sets a database up for a table connector: publication, slot and role. It never creates or alters a table, and changes
 //! an existing publication only by adding tables.
 
-use super::{Setup, publication, run_each, slot, statements};
+use super::step::{Object, Step, apply_on, merge, run_once};
+use super::{Setup, publication, roles, slot, statements};
 use crate::catalog::{OutboxTable, Source, TableSet, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::ALTER_PUBLICATION;
@@ -55,28 +56,28 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The statements that create what is missing for the tables `chosen`, up to the slot's.
-pub(super) fn statements_before_slot(
-    config: &ConnectorConfig,
-    tables: &TableSet,
-    chosen: &[&OutboxTable],
-    role: Option<&str>,
-) -> Vec<String> {
-    let mut sql = Vec::new();
+/// The steps that create what is missing for the tables `chosen`.
+pub(super) fn steps(config: &ConnectorConfig, tables: &TableSet, chosen: &[&OutboxTable], setup: &Setup) -> Vec<Step> {
+    let mut steps = roles::steps(config, setup);
     if tables.catalog.publication.is_none() {
-        sql.push(super::service::empty_publication(config));
+        steps.push(publication::step(config, setup.owner.as_deref(), true));
     }
-    let unpublished = chosen.iter().filter(|table| !table.is_published());
-    sql.extend(unpublished.map(|table| statements::add_only(&config.publication, table.name())));
-    if let Some(role) = role {
-        sql.push(statements::create_role(role, "The connector replicates, and reads the tables for snapshots."));
-        let mut schemas: Vec<&str> = chosen.iter().map(|table| table.name().schema.as_str()).collect();
-        schemas.dedup();
-        sql.extend(schemas.iter().map(|schema| statements::grant_schema(schema, role)));
-        let grant = |table: &OutboxTable| format!("GRANT SELECT ON {} TO {};", table.name().quoted(), identifier(role));
-        sql.extend(chosen.iter().copied().map(grant));
+    steps.extend(chosen.iter().flat_map(|table| table_steps(config, table, setup)));
+    steps.push(slot::step(slot_source(config, tables)));
+    merge(steps)
+}
+
+pub(super) fn table_steps(config: &ConnectorConfig, table: &OutboxTable, setup: &Setup) -> Vec<Step> {
+    let (name, mut steps) = (table.name(), Vec::new());
+    if !table.is_published() {
+        steps
+            .push(Step::new(Object::PublicationEntry(name.clone()), [statements::add_only(&config.publication, name)]));
     }
-    sql
+    if let Some(role) = &setup.role {
+        let select = format!("GRANT SELECT ON {} TO {};", name.quoted(), identifier(role));
+        steps.push(Step::new(Object::Privileges(role.clone()), [statements::grant_schema(&name.schema, role), select]));
+    }
+    steps
 }
 
 /// Whether `auto.init` may add tables to the publication: it is missing, or has the options that setup gives it. Any
@@ -90,7 +91,7 @@ pub(crate) fn may_extend(tables: &TableSet) -> bool {
 }
 
 /// The source for the slot's statements, which record its creation in the comment of our own publication only.
-pub(super) fn slot_source(config: &ConnectorConfig, tables: &TableSet) -> Source {
+fn slot_source(config: &ConnectorConfig, tables: &TableSet) -> Source {
     let publication = if may_extend(tables) { config.publication.clone() } else { String::new() };
     Source { publication, ..config.source() }
 }
@@ -101,35 +102,11 @@ pub(crate) async fn create(
     config: &ConnectorConfig,
     tables: &TableSet,
     chosen: &[&OutboxTable],
-    role: Option<&str>,
 ) -> Result<(), ControlError> {
-    run_each(control, statements_before_slot(config, tables, chosen, role)).await?;
-    slot::create(control, &slot_source(config, tables)).await?;
-    match role {
-        Some(role) => Ok(control.client().batch_execute(&statements::verify_role(role)).await?),
-        None => Ok(()),
-    }
+    Ok(apply_on(control, &steps(config, tables, chosen, &Setup::default())).await?)
 }
 
 /// Adds one table to the publication of a running connector. It waits only briefly for a lock.
 pub(crate) async fn publish(control: &Control, publication: &str, table: &OutboxTable) -> Result<(), ControlError> {
-    let statement = statements::add_only(publication, table.name());
-    Ok(control.client().batch_execute(&format!("{ALTER_PUBLICATION} {}", super::locked(&statement))).await?)
-}
-
-/// Sets the database up for a connector with `capture=tables`, by running
-/// [`SetupInspection::statements`](super::SetupInspection::statements).
-///
-/// Returns the reasons why the connector would be refused, each with its fix. If there are any, nothing was changed.
-///
-/// # Errors
-/// [`ControlError`] when the database cannot be reached or rejects a statement; the earlier ones stay in effect.
-pub async fn apply_capture(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>, ControlError> {
-    let control = Control::connect(&config.postgres).await?;
-    let tables = captured::load(control.client(), config).await?;
-    let plan = Plan::new(&control, config, &tables).await?;
-    if plan.refusals.is_empty() {
-        create(&control, config, &tables, &plan.tables, setup.role.as_deref()).await?;
-    }
-    Ok(plan.refusals)
+    run_once(control, &ALTER_PUBLICATION, &statements::add_only(publication, table.name())).await
 }

@@ -1,26 +1,27 @@
-//! Checks, before `outbox init` changes anything, that the server and the role allow every step.
+//! Checks, before a setup changes anything, that the server and the role allow every step.
 
 use super::scheduled::{self, ScheduleError};
-use super::{Plan, Setup, capture, publication, statements};
+use super::{Object, Plan, Setup, Step, capture, publication};
 use crate::catalog::{Catalog, TableSet};
-use crate::config::{ConnectorConfig, SnapshotMode};
+use crate::config::{ConnectorConfig, SnapshotMode, SourceMode};
 use crate::postgres::quoting::identifier;
-use crate::postgres::{Client, Control, ControlError, TableName};
-use crate::preflight::{CheckFailure, captured, server, slot_state};
+use crate::postgres::{Client, Control, ControlError};
+use crate::preflight::{self, Check, CheckFailure, captured, columns, server, slot_state};
 
 /// What [`apply`](super::apply) would find in a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SetupInspection {
-    /// The objects that it sets up, such as `table public.outbox`, and whether each exists already.
-    pub objects: Vec<(String, bool)>,
+    /// The objects that it sets up, and whether each exists already.
+    pub objects: Vec<(Object, bool)>,
     /// The reasons why it would fail, each with its fix.
     pub problems: Vec<String>,
     /// The reasons why the tables must not be published as they are, each with its fix.
     pub refusals: Vec<String>,
-    /// With `capture=tables`: the statements that create what is missing, to be run one by one in one session. There are
-    /// none if a table is refused.
-    pub statements: Vec<String>,
-    /// With `capture=tables`: the problems that refuse nothing, such as tables that are left out, each with its fix.
+    /// With `capture=tables`: the steps that create what is missing. There are none if a table is refused.
+    pub steps: Vec<Step>,
+    /// With `capture=tables`: the steps for the tables that only another role can publish. They are printed, but not applied.
+    pub unowned_steps: Vec<Step>,
+    /// The problems that refuse nothing, such as tables that are left out, each with its fix.
     pub warnings: Vec<String>,
 }
 
@@ -32,7 +33,14 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     let control = Control::connect(&config.postgres).await?;
     let client = control.client();
     let mut inspector = Inspector::new(client).await?;
-    if !setup.is_polled {
+    let uses_slot = config.source_options.mode != SourceMode::Polling;
+    if uses_slot {
+        // The setup itself lets the replication login connect.
+        if let Err(error) = control.slots().await
+            && !error.is_denied()
+        {
+            return Err(error);
+        }
         let mut failures = server::check(&control).await?;
         // Setting up takes no snapshot, and so needs no temporary slot for one.
         let mut without_snapshot = config.clone();
@@ -45,28 +53,31 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     if config.capture.is_enabled() {
         let tables = captured::load(client, config).await?;
         let plan = Plan::new(&control, config, &tables).await?;
-        let found = inspect_capture(&control, config, &tables, &plan, setup.role.as_deref()).await?;
+        let found = inspect_capture(&control, config, &tables, &plan, setup).await?;
         return Ok(SetupInspection { problems: [inspector.found.problems, found.problems].concat(), ..found });
     }
     let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
-    inspector.found.objects.extend(catalog.tables.iter().map(|table| (format!("table {}", table.name()), true)));
+    inspector.found.objects.extend(catalog.tables.iter().map(|table| (Object::Table(table.name().clone()), true)));
     for table in catalog.unmatched.iter().filter(|entry| !entry.is_pattern()) {
-        inspector.new_table(table).await?;
+        inspector.new_table(Object::Table(table.clone()), &table.schema).await?;
     }
     if let Some(table) = &config.schedule.table {
         match scheduled::destination(client, config, table, &catalog).await {
-            Ok((_, true)) => inspector.found.objects.push((format!("table {table}"), true)),
-            Ok((_, false)) => inspector.new_table(table).await?,
+            Ok((_, true)) => inspector.found.objects.push((Object::Schedule(table.clone()), true)),
+            Ok((_, false)) => inspector.new_table(Object::Schedule(table.clone()), &table.schema).await?,
             Err(ScheduleError::NotReady(problem)) => inspector.found.problems.push(problem),
             Err(ScheduleError::Postgres(error)) => return Err(error),
         }
     }
-    if !setup.is_polled {
+    if uses_slot {
         inspector.found.refusals.extend(publication::refusal(client, config, &catalog).await?);
         inspector.publication(&catalog, &config.publication).await?;
+        if let Some(prefix) = config.published_message_prefix() {
+            inspector.found.warnings.extend(preflight::messages::exposure(client, &catalog, prefix).await?);
+        }
         let has_slot = slot_state(&control, &config.slot).await?.is_some();
         if has_slot || config.source_options.snapshot == SnapshotMode::Never {
-            inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
+            inspector.found.objects.push((Object::Slot(config.source()), has_slot));
         }
     }
     if let Some(role) = &setup.role {
@@ -75,33 +86,64 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     Ok(inspector.found)
 }
 
+/// The state of a database after its outbox has been set up.
+#[derive(Debug)]
+pub struct Readiness {
+    /// The reasons why a start would fail.
+    pub failures: Vec<CheckFailure>,
+    /// Whether the slot was not set up for this connector, so that a start depends on the progress in the cluster.
+    pub needs_progress: bool,
+}
+
+/// Runs the database's checks of a connector that replicates.
+///
+/// # Errors
+/// [`ControlError`] when the database cannot be queried.
+pub async fn readiness(config: &ConnectorConfig) -> Result<Readiness, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let takes_snapshot = config.source_options.snapshot == SnapshotMode::Initial;
+    let mut failures = preflight::server(&control).await?;
+    failures.extend(preflight::replicated(control.client(), config, &catalog).await?);
+    failures
+        .retain(|it| it.check() != Check::Columns && !(takes_snapshot && matches!(it, CheckFailure::NoSlot { .. })));
+    failures.extend(columns::at_start(&control, &catalog, config).await?);
+    let needs_progress = preflight::slot_state(&control, &config.slot).await?.is_some()
+        && (takes_snapshot || preflight::slot_made_at(&control, &config.source()).await?.is_none());
+    Ok(Readiness { failures, needs_progress })
+}
+
 /// The part of [`inspect`] that is about the tables of a connector with `capture=tables`.
 pub(crate) async fn inspect_capture(
     control: &Control,
     config: &ConnectorConfig,
     tables: &TableSet,
     plan: &Plan<'_>,
-    role: Option<&str>,
+    setup: &Setup,
 ) -> Result<SetupInspection, ControlError> {
     let mut inspector = Inspector::new(control.client()).await?;
     let chosen = plan.tables.iter().copied().cloned().collect();
     let catalog = Catalog { tables: chosen, unmatched: Vec::new(), publication: None };
     inspector.publication(&catalog, &config.publication).await?;
     let entries =
-        plan.tables.iter().map(|table| (format!("publication entry for {}", table.name()), table.is_published()));
+        plan.tables.iter().map(|table| (Object::PublicationEntry(table.name().clone()), table.is_published()));
     inspector.found.objects.extend(entries);
     let has_slot = slot_state(control, &config.slot).await?.is_some();
-    inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
-    if let Some(role) = role {
+    inspector.found.objects.push((Object::Slot(config.source()), has_slot));
+    if let Some(role) = &setup.role {
         inspector.role(role).await?;
     }
-    let (refusals, warnings, mut sql) = (plan.refusals.clone(), plan.warnings.clone(), Vec::new());
-    if refusals.is_empty() {
-        // Another role may run the printed statements.
-        sql = capture::statements_before_slot(config, tables, &[&plan.tables[..], &plan.unowned].concat(), role);
-        sql.extend(statements::create_slot(&capture::slot_source(config, tables)).into_iter().filter(|_| !has_slot));
+    let mut steps = Vec::new();
+    if plan.refusals.is_empty() {
+        steps = capture::steps(config, tables, &plan.tables, setup);
     }
-    Ok(SetupInspection { refusals, warnings, statements: sql, ..inspector.found })
+    let unowned_steps = plan
+        .unowned
+        .iter()
+        .filter(|_| plan.refusals.is_empty())
+        .flat_map(|table| capture::table_steps(config, table, setup));
+    let (refusals, warnings) = (plan.refusals.clone(), plan.warnings.clone());
+    Ok(SetupInspection { refusals, warnings, steps, unowned_steps: unowned_steps.collect(), ..inspector.found })
 }
 
 struct Inspector<'a> {
@@ -137,11 +179,10 @@ impl<'a> Inspector<'a> {
         Ok(())
     }
 
-    async fn new_table(&mut self, table: &TableName) -> Result<(), ControlError> {
-        self.found.objects.push((format!("table {table}"), false));
+    async fn new_table(&mut self, table: Object, schema: &str) -> Result<(), ControlError> {
+        self.found.objects.push((table, false));
         let query = "select has_schema_privilege(oid, 'CREATE') and has_schema_privilege(oid, 'USAGE')
             from pg_namespace where nspname = $1";
-        let schema = &table.schema;
         match self.holds(query, schema).await? {
             Some(true) => {}
             Some(false) => {
@@ -156,7 +197,7 @@ impl<'a> Inspector<'a> {
     async fn publication(&mut self, catalog: &Catalog, name: &str) -> Result<(), ControlError> {
         let query = "select puballtables or pg_has_role(pubowner, 'USAGE') from pg_publication where pubname = $1";
         let may_add = self.holds(query, name).await?;
-        self.found.objects.push((format!("publication {name}"), may_add.is_some()));
+        self.found.objects.push((Object::Publication(name.to_owned()), may_add.is_some()));
         let unpublished = catalog.tables.iter().filter(|table| table.members.iter().all(|one| one.published.is_none()));
         let unpublished: Vec<_> = unpublished.collect();
         let adds_tables = !unpublished.is_empty() || catalog.unmatched.iter().any(|entry| !entry.is_pattern());
@@ -180,7 +221,7 @@ impl<'a> Inspector<'a> {
 
     async fn role(&mut self, role: &str) -> Result<(), ControlError> {
         let exists = self.holds("select true from pg_roles where rolname = $1", role).await?.is_some();
-        self.found.objects.push((format!("role {role}"), exists));
+        self.found.objects.push((Object::Role(role.to_owned()), exists));
         let query = "select rolsuper or rolcreaterole from pg_roles where rolname = $1";
         if !exists && self.holds(query, &self.user).await? == Some(false) {
             self.lacks(&format!("create role {role}"), &format!("ALTER ROLE {} CREATEROLE", identifier(&self.user)));

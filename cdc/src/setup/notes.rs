@@ -1,110 +1,109 @@
-//! Creates the table of [notes](crate::progress::DatabaseNote), and moves the notes of earlier releases into it.
+//! Facts about an outbox that must outlast the broker, and are therefore stored in its database.
 //!
-//! Those are large objects of pillion's role. They keep a database's owner from restoring its dump, and logical
-//! replication does not copy them.
+//! They are rows of the table of [`notes_table`]. Earlier releases also stored them as the comments of empty large objects,
+//! which are still read.
 
+use super::own_schema::prepare_notes;
+use super::schemas::{MANAGED_SCHEMA, is_service_schema};
 use crate::config::ConnectorConfig;
-use crate::postgres::quoting::{do_block, literal};
-use crate::postgres::{Control, ControlError, PostgresUrl, TableName};
-use crate::progress::{NOTES_TABLE, RECEIPT_PREFIX, can_use_notes};
+use crate::postgres::quoting::literal;
+use crate::postgres::{Client, Control, ControlError, TableName};
 
-/// The comment of the table. It has the format version, and keeps connectors from capturing the table.
-const COMMENT: &str = "pillion: notes, format 1";
+/// The start of the name of each replayed dead letter's receipt.
+pub(crate) const RECEIPT_PREFIX: &str = "pillion replayed dead letter ";
 
-pub(crate) fn table() -> TableName {
-    NOTES_TABLE.parse().expect("the constant is a table's name")
+/// The kinds of note. Each holds a time in milliseconds since 1970.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum DatabaseNote {
+    /// A broker took the outbox over by a recovery or a restore. A broker whose horizon is earlier is a stale copy, which a
+    /// lost slot would not show.
+    Claim,
+    /// An event had no row. A restore of an earlier backup, which has no copy of the slot, may lack such events.
+    EventsWithoutRows,
 }
 
-/// The rows `objoid`, `lomowner` and `description` of the large objects that are notes or receipts.
-pub(crate) fn large_objects() -> String {
-    format!(
-        "pg_description JOIN pg_largeobject_metadata m ON m.oid = objoid WHERE classoid = 'pg_largeobject'::regclass
-      AND description ~ '^(pillion: (claim v1 to|events without rows v1 in) slot [a-z0-9_]+ at [0-9]{{1,18}}$|{RECEIPT_PREFIX})'"
-    )
+/// The table of the connectors whose service has no schema of its own.
+pub(crate) fn shared_notes_table() -> TableName {
+    notes_beside(std::iter::empty())
 }
 
-/// The statements for the connectors of one database. `role` is pillion's own.
-pub fn notes_statements(connectors: &[ConnectorConfig], role: Option<&str>) -> Vec<String> {
-    let outboxes = Vec::from_iter(connectors.iter().filter(|config| !config.capture.is_enabled()));
-    if outboxes.is_empty() {
-        return Vec::new();
+/// The table that has a connector's notes. Its name needs no quotes.
+pub fn notes_table(config: &ConnectorConfig) -> TableName {
+    notes_beside(config.tables.iter().map(|table| table.schema.as_str()))
+}
+
+/// The table for outboxes in these schemas. Services that share a database do not share it, because a table's owner could
+/// attach code to it.
+pub(crate) fn notes_beside<'a>(mut schemas: impl Iterator<Item = &'a str>) -> TableName {
+    let schema = schemas.find(|schema| is_service_schema(schema)).unwrap_or(MANAGED_SCHEMA);
+    TableName { schema: schema.to_owned(), name: "notes".to_owned() }
+}
+
+/// Whether the table exists, and the role has these privileges on it. A lookup by name would fail without `USAGE` on the schema.
+pub(crate) async fn can_use_notes(
+    client: &Client,
+    notes: &TableName,
+    privileges: &[&str],
+) -> Result<bool, ControlError> {
+    let checks = privileges.iter().map(|name| format!(" AND has_table_privilege(c.oid, {})", literal(name)));
+    let query = format!(
+        "SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+         WHERE nspname = $1 AND relname = $2 AND has_schema_privilege(n.oid, 'USAGE'){}",
+        String::from_iter(checks)
+    );
+    Ok(client.query_opt(&query, &[&notes.schema, &notes.name]).await?.is_some())
+}
+
+/// The table from which a connector's notes can be read. Until its own has been set up, they are in the shared one.
+pub(crate) async fn readable_notes(
+    client: &Client,
+    config: &ConnectorConfig,
+) -> Result<Option<TableName>, ControlError> {
+    for notes in [notes_table(config), shared_notes_table()] {
+        if can_use_notes(client, &notes, &["SELECT"]).await? {
+            return Ok(Some(notes));
+        }
     }
-    let tables = outboxes.iter().flat_map(|config| &config.tables).filter(|table| !table.is_pattern());
-    let steps = [create(), grant(tables, role), move_large_objects()].join("\n");
-    let body = format!(
-        "DECLARE
-  it record;
-BEGIN
-{steps}
-EXCEPTION WHEN insufficient_privilege THEN
-  RAISE WARNING '{NOTES_TABLE} was not set up, so notes remain large objects: %', SQLERRM;
-END"
-    );
-    vec![format!("-- The notes that recoveries, restores and replays leave for later ones.\n{}", do_block(&body))]
+    Ok(None)
 }
 
-/// Whether the table exists, and the connecting role can read it.
-///
-/// # Errors
-/// When the database cannot be queried.
-pub async fn has_notes(url: &PostgresUrl) -> Result<bool, ControlError> {
-    can_use_notes(Control::connect(url).await?.client(), &["SELECT"]).await
-}
+impl DatabaseNote {
+    /// The note's time, or 0 if there is none.
+    pub(crate) async fn load(self, control: &Control, config: &ConnectorConfig) -> Result<i64, ControlError> {
+        let slot = &config.slot;
+        let mut times = format!(
+            "SELECT substring(description, '[0-9]{{1,18}}$')::int8 FROM pg_description
+             WHERE classoid = 'pg_largeobject'::regclass AND starts_with(description, {})",
+            literal(&format!("{} at ", self.name(slot)))
+        );
+        if let Some(notes) = readable_notes(control.client(), config).await? {
+            times += &format!(" UNION ALL SELECT time_ms FROM {notes} WHERE name = {}", literal(&self.name(slot)));
+        }
+        let query = format!("SELECT coalesce(max(time_ms), 0) FROM ({times}) notes (time_ms)");
+        Ok(control.client().query_one(&query, &[]).await?.try_get(0)?)
+    }
 
-fn create() -> String {
-    format!(
-        "  IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{schema}') THEN
-    CREATE SCHEMA {schema};
-  END IF;
-  IF to_regclass('{NOTES_TABLE}') IS NULL THEN
-    CREATE TABLE {NOTES_TABLE} (
-      name    text   PRIMARY KEY,
-      time_ms bigint NOT NULL DEFAULT 1000 * extract(epoch FROM now())
-    );
-    COMMENT ON TABLE {NOTES_TABLE} IS '{COMMENT}';
-  END IF;",
-        schema = table().schema
-    )
-}
+    /// A failure does not stop publishing, because a note only adds to the other evidence.
+    pub(crate) async fn store(self, control: &Control, config: &ConnectorConfig, time_ms: i64) {
+        let upsert = format!(
+            "INSERT INTO {} (name, time_ms) VALUES ({}, {time_ms}) ON CONFLICT (name) DO UPDATE SET time_ms = excluded.time_ms",
+            notes_table(config),
+            literal(&self.name(&config.slot))
+        );
+        let storing = async {
+            prepare_notes(control, config).await?;
+            Ok::<_, ControlError>(control.client().batch_execute(&upsert).await?)
+        };
+        if let Err(error) = storing.await {
+            tracing::warn!(reason = error.safe_message(), "a note for later recoveries was not stored in the database");
+        }
+    }
 
-fn grant<'a>(outboxes: impl Iterator<Item = &'a TableName>, role: Option<&str>) -> String {
-    let outboxes = Vec::from_iter(outboxes.map(|table| literal(&table.quoted()))).join(", ");
-    format!(
-        "  -- A role that may delete outbox rows can replay dead letters, so it writes notes too.
-  FOR it IN SELECT rolname FROM pg_roles WHERE rolname = {role} OR oid IN (
-      SELECT grantee FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
-      WHERE oid IN (SELECT to_regclass(unnest(ARRAY[{outboxes}]::text[]))) AND privilege_type = 'DELETE')
-  LOOP
-    CONTINUE WHEN has_schema_privilege(it.rolname, '{schema}', 'USAGE') AND has_table_privilege(it.rolname, '{NOTES_TABLE}', 'UPDATE');
-    EXECUTE format('GRANT USAGE ON SCHEMA {schema} TO %I', it.rolname);
-    EXECUTE format('GRANT SELECT, INSERT, UPDATE ON {NOTES_TABLE} TO %I', it.rolname);
-  END LOOP;",
-        role = role.map_or("NULL".to_owned(), literal),
-        schema = table().schema,
-    )
-}
-
-/// Only its owner can delete a large object. An administrator who is no superuser joins that role for the deletion.
-fn move_large_objects() -> String {
-    format!(
-        "  -- Earlier releases stored each note as the comment of a large object.
-  FOR it IN SELECT objoid, lomowner, description FROM {objects}
-  LOOP
-    INSERT INTO {NOTES_TABLE} AS note (name, time_ms)
-    VALUES (regexp_replace(it.description, ' at [0-9]+$', ''), coalesce(substring(it.description, ' at ([0-9]+)$')::bigint, 0))
-    ON CONFLICT (name) DO UPDATE SET time_ms = greatest(note.time_ms, excluded.time_ms);
-    BEGIN
-      IF pg_has_role(it.lomowner, 'USAGE') THEN
-        PERFORM lo_unlink(it.objoid);
-      ELSIF NOT EXISTS (SELECT FROM pg_auth_members JOIN pg_roles me ON me.oid = member AND me.rolname = current_user
-          WHERE roleid = it.lomowner AND (grantor = member OR current_setting('server_version_num')::int < 160000)) THEN
-        EXECUTE format('GRANT %s TO CURRENT_USER', it.lomowner::regrole);
-        PERFORM lo_unlink(it.objoid);
-        EXECUTE format('REVOKE %s FROM CURRENT_USER', it.lomowner::regrole);
-      END IF;
-    EXCEPTION WHEN insufficient_privilege OR invalid_grant_operation THEN NULL;
-    END;
-  END LOOP;",
-        objects = large_objects()
-    )
+    pub(crate) fn name(self, slot: &str) -> String {
+        let kind = match self {
+            Self::Claim => "claim v1 to",
+            Self::EventsWithoutRows => "events without rows v1 in",
+        };
+        format!("pillion: {kind} slot {slot}")
+    }
 }

@@ -1,10 +1,11 @@
 //! The rules for creating a publication that concern other readers: a slot that exists, or a connector that shares it.
 
-use super::{run_each, statements};
+use super::step::{Object, Step};
+use super::{ownership, statements};
 use crate::catalog::{Catalog, OutboxTable, other_publications};
 use crate::config::{Autocreate, ConnectorConfig, Delivery};
 use crate::postgres::quoting::{array, literal};
-use crate::postgres::{Client, Control, ControlError};
+use crate::postgres::{Client, ControlError};
 use crate::preflight::slot;
 
 /// The statement that creates a publication for both an outbox and a table connector. Either may run it first.
@@ -16,8 +17,21 @@ pub(crate) fn shared_statement(config: &ConnectorConfig) -> Option<String> {
     })
 }
 
-pub(super) async fn create_if_shared(control: &Control, config: &ConnectorConfig) -> Result<(), ControlError> {
-    run_each(control, Vec::from_iter(shared_statement(config))).await
+/// The step that creates the connector's publication without any table. `is_checked` says that [`refusal`] guards it.
+pub(super) fn step(config: &ConnectorConfig, owner: Option<&str>, is_checked: bool) -> Step {
+    let name = &config.publication;
+    let create = shared_statement(config).unwrap_or_else(|| {
+        if config.capture.is_enabled() {
+            statements::create_capture_publication(name)
+        } else if config.debezium.is_some() && !is_checked {
+            statements::create_publication_before_slot(&config.source())
+        } else {
+            statements::create_publication(name)
+        }
+    });
+    // Debezium may alter its publication again, if the user goes back to it.
+    let hand_over = config.debezium.is_none().then(|| ownership::of_publication(name, owner));
+    Step::new(Object::Publication(name.clone()), [create].into_iter().chain(hand_over))
 }
 
 /// The reason not to publish the tables now. PostgreSQL decodes each change with the publications of its own time, so a

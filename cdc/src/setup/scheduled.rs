@@ -1,13 +1,13 @@
 //! Creates the table of scheduled events from the columns of its outbox.
 
-use pillion_trace_context::causes;
 use thiserror::Error;
 
-use super::{run_each, statements};
+use super::step::{Object, Step};
+use super::{Setup, ownership, statements};
 use crate::catalog::{Catalog, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, identifier, literal};
-use crate::postgres::{Client, Control, ControlError, TableName};
+use crate::postgres::{Client, ControlError, TableName};
 
 /// The table's comment.
 pub(crate) const MARKER: &str = "pillion: scheduled events, format 1";
@@ -35,37 +35,6 @@ impl From<tokio_postgres::Error> for ScheduleError {
     fn from(error: tokio_postgres::Error) -> ScheduleError {
         ScheduleError::Postgres(error.into())
     }
-}
-
-/// The statements that create `schedule.table` and grant `role` its use; none if it is not set.
-///
-/// # Errors
-/// When the settings do not identify one outbox.
-pub fn schedule_statements(config: &ConnectorConfig, role: Option<&str>) -> Result<Vec<String>, ScheduleError> {
-    let Some(table) = &config.schedule.table else { return Ok(Vec::new()) };
-    Ok(statements_for(config, table, &chosen_outbox(config, &config.tables)?, role))
-}
-
-/// Runs [`schedule_statements`] for an outbox that exists.
-///
-/// # Errors
-/// [`ScheduleError`]. The statements before the failed one stay in effect.
-pub async fn apply_schedule(config: &ConnectorConfig, role: Option<&str>) -> Result<(), ScheduleError> {
-    let Some(table) = &config.schedule.table else { return Ok(()) };
-    let control = Control::connect(&config.postgres).await?;
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
-    let (outbox, _) = destination(control.client(), config, table, &catalog).await?;
-    Ok(run_each(&control, statements_for(config, table, &outbox, role)).await?)
-}
-
-/// `auto.init`. A lasting failure does not keep the connector from publishing its outbox.
-pub(crate) async fn auto_init(config: &ConnectorConfig) -> Result<(), ControlError> {
-    match apply_schedule(config, None).await {
-        Err(ScheduleError::Postgres(error)) if error.is_retryable() => return Err(error),
-        Err(error) => tracing::warn!(reason = causes::text(&error), "the table of scheduled events was not created"),
-        Ok(()) => {}
-    }
-    Ok(())
 }
 
 /// The outbox among the connector's that `table` releases into, and whether `table` exists.
@@ -162,7 +131,7 @@ pub(crate) fn sequences(outbox: &TableName) -> String {
     )
 }
 
-fn chosen_outbox(config: &ConnectorConfig, outboxes: &[TableName]) -> Result<TableName, ScheduleError> {
+pub(super) fn chosen_outbox(config: &ConnectorConfig, outboxes: &[TableName]) -> Result<TableName, ScheduleError> {
     let problem = match (&config.schedule.outbox, outboxes) {
         (Some(set), _) if outboxes.iter().any(|outbox| outbox == set || outbox.is_pattern()) => return Ok(set.clone()),
         (Some(set), _) => format!("schedule.outbox.table is {set}, which table.include.list does not select. Correct one of them"),
@@ -176,13 +145,15 @@ fn record_destination(table: &TableName, outbox: &TableName) -> String {
     format!("COMMENT ON COLUMN {}.deliver_at IS {}", table.quoted(), literal(&format!("{DESTINATION}{outbox}")))
 }
 
-fn statements_for(config: &ConnectorConfig, table: &TableName, outbox: &TableName, role: Option<&str>) -> Vec<String> {
-    let mut sql = Vec::from_iter((table.schema != "public").then(|| statements::create_schema(&table.schema)));
-    sql.push(create_table(config, table, outbox));
-    if let Some(role) = role {
-        sql.extend([statements::grant_schema(&table.schema, role), grant(table, outbox, role)]);
+/// The steps for the table of scheduled events and its outbox.
+pub(super) fn steps(config: &ConnectorConfig, (table, outbox): (&TableName, &TableName), setup: &Setup) -> Vec<Step> {
+    let mut steps = vec![Step::new(Object::Schedule(table.clone()), [create_table(config, table, outbox)])];
+    if let Some(role) = &setup.role {
+        let sql = [statements::grant_schema(&table.schema, role), grant(table, outbox, role)];
+        steps.push(Step::new(Object::Privileges(role.clone()), sql));
     }
-    sql
+    steps.push(ownership::of_tables(vec![table.clone()], &[], setup.owner.as_deref()));
+    steps
 }
 
 fn create_table(config: &ConnectorConfig, table: &TableName, outbox: &TableName) -> String {

@@ -1,7 +1,6 @@
 //! The SQL functions `emit`, `schedule` and `cancel`, which stand beside an outbox in pillion's own schema.
 
-use super::service::is_managed_schema;
-use crate::config::ConnectorConfig;
+use super::schemas::is_managed_schema;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, TableName};
 
@@ -43,20 +42,14 @@ pub(crate) fn grant(outbox: &TableName, role: &str) -> Option<String> {
     has_functions(outbox).then(|| do_block(&format!("BEGIN\n{}END", String::from_iter(grants))))
 }
 
-/// The functions that the connector's outboxes should have, but that do not exist.
-///
-/// # Errors
-/// When the database cannot be queried.
-pub async fn missing_sending_functions(config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
-    let outboxes = config.tables.iter().filter(|table| !config.capture.is_enabled() && has_functions(table));
-    let mut missing = Vec::new();
-    for outbox in outboxes {
-        let query = "select array(select proname::text from pg_proc p join pg_namespace n on n.oid = pronamespace
-            where nspname = $1 and proname in ('emit', 'schedule', 'cancel'))";
-        let control = Control::connect(&config.postgres).await?;
-        let found: Vec<String> = control.client().query_one(query, &[&outbox.schema]).await?.try_get(0)?;
-        let absent = FUNCTIONS.iter().filter(|(name, _)| !found.iter().any(|existing| existing == name));
-        missing.extend(absent.map(|(name, _)| format!("{}.{name}", outbox.schema)));
+/// Whether these outboxes have all of their functions.
+pub(super) async fn are_installed(control: &Control, outboxes: &[&TableName]) -> Result<bool, ControlError> {
+    for outbox in outboxes.iter().filter(|table| has_functions(table)) {
+        let query = "select count(distinct proname) = 3 from pg_proc p join pg_namespace n on n.oid = pronamespace
+            where nspname = $1 and proname in ('emit', 'schedule', 'cancel')";
+        if !control.client().query_one(query, &[&outbox.schema]).await?.try_get::<_, bool>(0)? {
+            return Ok(false);
+        }
     }
-    Ok(missing)
+    Ok(true)
 }

@@ -60,6 +60,4 @@ BEGIN
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s', array_to_string(created, ', '), role_name);
     END LOOP;
-EXCEPTION WHEN insufficient_privilege THEN
-    RAISE WARNING 'role % may not create the functions emit, schedule and cancel in schema {schema}', current_user;
 END $pillion$;

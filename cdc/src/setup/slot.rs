@@ -2,25 +2,38 @@
 
 use std::time::Duration;
 
-use super::{LOCK, statements};
+use super::statements::{self, START_SETTING};
+use super::step::{LOCK, Object, Step};
 use crate::catalog::Source;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::walsender::Walsender;
-use crate::postgres::{Control, ControlError, NO_TRANSACTION_TIMEOUT, PostgresUrl};
+use crate::postgres::{Control, ControlError, NO_TRANSACTION_TIMEOUT, PostgresUrl, SlotControl};
 use crate::preflight;
 
 /// How long creating a slot may take before the log says what it is waiting for.
 const SLOW: Duration = Duration::from_secs(2);
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Creates the slot if it is missing.
-pub(super) async fn create(control: &Control, source: &Source) -> Result<(), ControlError> {
-    let client = control.client();
-    // A session-level lock, because the two statements belong together.
-    client.batch_execute(&format!("{NO_TRANSACTION_TIMEOUT} SELECT pg_advisory_lock({LOCK})")).await?;
+/// The step that creates the slot if it is missing.
+pub(super) fn step(source: Source) -> Step {
+    let sql = statements::create_slot(&source);
+    Step::new(Object::Slot(source), sql)
+}
+
+/// Runs the statements of a slot's step in one session of the replication login.
+pub(super) async fn apply(control: &Control, source: &Source, sql: &[String]) -> Result<(), ControlError> {
+    let slots = control.slots().await?;
+    // A session-level lock, because the statements belong together.
+    slots.query(&format!("{NO_TRANSACTION_TIMEOUT} SELECT pg_advisory_lock({LOCK})")).await?;
     let mut creating = std::pin::pin!(async {
-        for statement in statements::create_slot(source) {
-            client.batch_execute(&format!("{NO_TRANSACTION_TIMEOUT}\n{statement}")).await?;
+        for statement in sql {
+            let reset = format!("SELECT WHERE set_config('{START_SETTING}', '', false) IS NULL;");
+            let read = format!("SELECT current_setting('{START_SETTING}')");
+            let start = slots.value(&format!("{NO_TRANSACTION_TIMEOUT} {reset}\n{statement}\n{read}")).await?;
+            // A replication login of its own does not own the publication.
+            if let (SlotControl::Own(_), Some(start)) = (&slots, start.filter(|start| !start.is_empty())) {
+                control.client().batch_execute(&statements::record_start_as_owner(source, &start)).await?;
+            }
         }
         Ok(())
     });
@@ -35,39 +48,41 @@ pub(super) async fn create(control: &Control, source: &Source) -> Result<(), Con
         }
     };
     // It would be held as long as the connection, which the connector keeps.
-    let unlocked = client.batch_execute(&format!("SELECT pg_advisory_unlock({LOCK})")).await;
+    let unlocked = slots.query(&format!("SELECT pg_advisory_unlock({LOCK})")).await;
     created.and(unlocked)?;
     enable_failover(control.url(), &source.slot).await
 }
 
-/// Makes a slot usable that was created ahead of the outbox, such as a permanent slot of Patroni. It cannot decode the
-/// changes that precede the publication, so it must skip them.
-///
-/// Call this only before any outbox table exists. In a database without publications, no other program reads the slot.
-pub(super) async fn adopt_unused(control: &Control, source: &Source) -> Result<(), ControlError> {
+/// Whether nothing has read the slot. In a database without publications, no other program can.
+pub(super) async fn is_unused(control: &Control, slot: &str) -> Result<bool, ControlError> {
     let query = "select from pg_replication_slots where slot_name = $1 and database = current_database()
         and plugin = 'pgoutput' and not active and wal_status <> 'lost' and not exists (select from pg_publication)
         and not exists (select from pg_stat_replication_slots where slot_name = $1 and total_txns > 0)";
-    if control.client().query(query, &[&source.slot]).await?.is_empty() {
-        return Ok(());
-    }
+    Ok(control.client().query_opt(query, &[&slot]).await?.is_some())
+}
+
+/// The step that makes a slot usable which was created ahead of the outbox, such as a permanent slot of Patroni. It cannot
+/// decode the changes that precede the publication, so it must skip them.
+///
+/// It must follow the publication, and precede every outbox table.
+pub(super) fn position_step(source: &Source) -> Step {
     // Creating a slot waits for the open transactions, whose changes may also precede the publication.
     let advance = do_block(&format!(
         "DECLARE
           model CONSTANT text := 'pillion_begin_' || pg_backend_pid();
           begins pg_lsn;
         BEGIN
-          IF EXISTS (SELECT FROM pg_publication_tables) THEN RETURN; END IF;
+          IF EXISTS (SELECT FROM pg_publication_tables WHERE pubname = {}) THEN RETURN; END IF;
           SELECT lsn INTO begins FROM pg_create_logical_replication_slot(model, 'pgoutput', true);
           PERFORM pg_drop_replication_slot(model);
           SELECT end_lsn INTO begins FROM pg_replication_slot_advance({}, begins);
-          EXECUTE format('COMMENT ON PUBLICATION %I IS %L', {}, {} || begins);
+          {}
         END",
-        literal(&source.slot),
         literal(&source.publication),
-        literal(&preflight::creation_note(&source.slot))
+        literal(&source.slot),
+        statements::record_start(source)
     ));
-    super::run_each(control, vec![statements::create_publication(&source.publication), advance]).await
+    Step::new(Object::SlotPosition(source.clone()), [advance])
 }
 
 /// Makes the slot a failover slot, on a primary of PostgreSQL 17 or later and if it is not in use. Only the replication
@@ -125,6 +140,6 @@ pub(crate) async fn disable_two_phase(control: &Control, slot: &str) -> Result<(
         END",
         name = literal(slot)
     ));
-    control.client().batch_execute(&replace).await?;
+    control.slots().await?.query(&replace).await?;
     if was_failover { enable_failover(control.url(), slot).await } else { Ok(()) }
 }

@@ -48,9 +48,6 @@ END",
     )
 }
 
-/// Stands where the statements for a table would, if an entry of `table.include.list` is a pattern.
-pub(super) const PATTERN_NOTE: &str = "-- table.include.list has a regular expression. No table is created for it; --apply sets up the tables that it matches.";
-
 pub(super) fn create_publication(publication: &str) -> String {
     let comment = "It replicates only inserts, so rows can be deleted at any time, even in the same transaction.";
     publication_of(publication, "insert", "", comment)
@@ -152,7 +149,7 @@ END",
 const ROLE_FIX: &str = "As a superuser, run ALTER ROLE ... REPLICATION. On RDS and Aurora, run GRANT rds_replication TO ... If your provider allows neither, set source.mode = \"polling\"";
 
 /// Before PostgreSQL 16 only a superuser may give the REPLICATION attribute, and RDS has a role in its place.
-pub(super) fn create_role(role: &str, comment: &str) -> String {
+pub(super) fn create_role(role: &str) -> String {
     let body = format!(
         "BEGIN
   IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = {name}) THEN
@@ -171,7 +168,7 @@ END",
         name = literal(role),
         role = identifier(role)
     );
-    commented_role(comment, &body)
+    commented_role("It streams with the replication privilege.", &body)
 }
 
 /// Fails if [`create_role`] had to leave out the right to replicate.
@@ -198,14 +195,11 @@ END",
         literal(role),
         identifier(role)
     );
-    commented_role("The connector needs only to read the tables.", &body)
+    commented_role("It needs only privileges on the tables.", &body)
 }
 
 fn commented_role(comment: &str, body: &str) -> String {
-    format!(
-        "-- The connector's role. {comment}\n-- Set its password with \\password or ALTER ROLE.\n{}",
-        do_block(body)
-    )
+    format!("-- Pillion's role. {comment}\n-- Set its password with \\password or ALTER ROLE.\n{}", do_block(body))
 }
 
 pub(super) fn grant_schema(schema: &str, role: &str) -> String {
@@ -241,9 +235,6 @@ CREATE TABLE IF NOT EXISTS {table} (
     )
 }
 
-/// The start of the first statement of [`create_slot`].
-pub(super) const SLOT_HEADING: &str = "-- The replication slot";
-
 /// The slot's creation is recorded, so that a connector without progress can tell a new slot from one that somebody else
 /// has read from. The record is the publication's comment, if we own the publication and the comment is not somebody
 /// else's; otherwise it is a message in the slot's own stream, which needs no privilege.
@@ -259,6 +250,7 @@ pub(super) const SLOT_HEADING: &str = "-- The replication slot";
 pub(super) fn create_slot(source: &Source) -> [String; 2] {
     let (slot, publication) = (literal(&source.slot), literal(&source.publication));
     let note = literal(&creation_note(&source.slot));
+    let record = record_start(source);
     let create = format!(
         "DECLARE
   begins pg_lsn;
@@ -271,13 +263,7 @@ BEGIN
         SELECT lsn INTO begins
           FROM pg_create_logical_replication_slot('pillion_begin_' || pg_backend_pid(), 'pgoutput', true);
       END IF;
-      IF EXISTS (SELECT FROM pg_publication WHERE pubname = {publication} AND pg_has_role(pubowner, 'USAGE')
-                 AND starts_with(coalesce(obj_description(oid, 'pg_publication'), {note}), {note})) THEN
-        EXECUTE format('COMMENT ON PUBLICATION %I IS %L', {publication}, {note} || begins);
-      ELSIF EXISTS (SELECT FROM pg_proc WHERE proname = 'pg_logical_emit_message' AND proargtypes[2] = 'text'::regtype
-                    AND has_function_privilege(oid, 'EXECUTE')) THEN
-        PERFORM pg_logical_emit_message(true, 'pillion', {note} || begins);
-      END IF;
+{record}
     EXCEPTION
       WHEN OTHERS THEN
         RAISE;
@@ -304,7 +290,7 @@ END"
     );
     [
         format!(
-            "{SLOT_HEADING}, which retains WAL until the connector has published it. From PostgreSQL 17 it is a
+            "-- The replication slot, which retains WAL until the connector has published it. From PostgreSQL 17 it is a
 -- failover slot. Its start position is recorded so that the connector can detect an unused slot. This statement
 -- waits for running transactions.\n{}",
             do_block(&create)
@@ -314,4 +300,37 @@ END"
             do_block(&copy)
         ),
     ]
+}
+
+/// The session's setting that has the start position which it has just recorded.
+pub(super) const START_SETTING: &str = "pillion.slot_start";
+
+/// PL/pgSQL that records the position in the variable `begins` as the slot's start.
+pub(super) fn record_start(source: &Source) -> String {
+    format!(
+        "      PERFORM set_config('{START_SETTING}', begins::text, false);
+      {comment}
+      ELSIF EXISTS (SELECT FROM pg_proc WHERE proname = 'pg_logical_emit_message' AND proargtypes[2] = 'text'::regtype
+                    AND pronamespace = 'pg_catalog'::regnamespace AND has_function_privilege(oid, 'EXECUTE')) THEN
+        PERFORM pg_logical_emit_message(true, 'pillion', {note} || begins);
+      END IF;",
+        comment = comment_start(source),
+        note = literal(&creation_note(&source.slot))
+    )
+}
+
+/// The statement with which the publication's owner records a start that the replication login has reported.
+pub(super) fn record_start_as_owner(source: &Source, position: &str) -> String {
+    let (position, comment) = (literal(position), comment_start(source));
+    do_block(&format!("DECLARE\n  begins CONSTANT pg_lsn := {position};\nBEGIN\n{comment}\nEND IF;\nEND"))
+}
+
+/// An IF statement without its end.
+fn comment_start(source: &Source) -> String {
+    let (publication, note) = (literal(&source.publication), literal(&creation_note(&source.slot)));
+    format!(
+        "IF EXISTS (SELECT FROM pg_publication WHERE pubname = {publication} AND pg_has_role(pubowner, 'USAGE')
+                 AND starts_with(coalesce(obj_description(oid, 'pg_publication'), {note}), {note})) THEN
+        EXECUTE format('COMMENT ON PUBLICATION %I IS %L', {publication}, {note} || begins);"
+    )
 }

@@ -1,6 +1,7 @@
-use super::{Interval, Setup, apply_inbox, apply_with, inbox_statements, init_sql, init_statements};
+use super::{Interval, Setup, apply, inbox_steps, outbox_steps, outbox_steps_in_database, script};
 use crate::catalog::Source;
-use crate::postgres::Control;
+use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::{Control, PostgresUrl};
 use pillion_test_postgres::Server;
 
 fn source(tables: &[&str]) -> Source {
@@ -9,6 +10,24 @@ fn source(tables: &[&str]) -> Source {
         publication: "pillion_outbox".to_owned(),
         slot: "pillion".to_owned(),
     }
+}
+
+fn config(url: &PostgresUrl, source: &Source) -> ConnectorConfig {
+    let Source { tables, publication, slot } = source.clone();
+    ConnectorConfig { tables, publication, slot, ..ConnectorConfig::new(url.clone(), Vec::new()) }
+}
+
+pub(crate) fn init_statements(source: &Source, setup: &Setup) -> Vec<String> {
+    let steps = outbox_steps(&config(&"postgresql://u@localhost".parse().unwrap(), source), setup).unwrap();
+    steps.into_iter().flat_map(|step| step.statements).collect()
+}
+
+fn init_sql(source: &Source, setup: &Setup) -> String {
+    init_statements(source, setup).join("\n\n")
+}
+
+pub(crate) async fn apply_with(control: &Control, source: &Source, setup: &Setup) -> anyhow::Result<()> {
+    Ok(apply(control.url(), &outbox_steps_in_database(&config(control.url(), source), setup).await?).await?)
 }
 
 fn with_role(role: &str) -> Setup {
@@ -27,8 +46,8 @@ fn the_slot_comes_last_so_that_it_is_made_once_everything_else_is_there() {
 #[test]
 fn several_tables_in_several_schemas_share_one_publication() {
     let sql = init_sql(&source(&["orders.outbox", "payments.outbox", "orders.audit"]), &Setup::default());
-    assert_eq!(sql.matches("CREATE SCHEMA").count(), 2);
-    assert_eq!(sql.matches("CREATE TABLE").count(), 3);
+    assert_eq!(sql.matches("CREATE SCHEMA").count(), 3);
+    assert_eq!(sql.matches(r#"CREATE TABLE ""#).count(), 3);
     assert_eq!(sql.matches("CREATE PUBLICATION").count(), 1);
     assert_eq!(sql.matches("ALTER PUBLICATION").count(), 3);
 }
@@ -108,9 +127,11 @@ async fn the_role_has_what_the_commands_need_and_no_more() {
 async fn where_rows_are_polled_nothing_is_made_that_replicates() {
     let server = Server::start_with(&["wal_level=replica"]).await.unwrap();
     let control = Control::connect(&server.url().parse().unwrap()).await.unwrap();
-    let setup = Setup { is_polled: true, partitions: Some(Interval::Day), ..with_role("reader") };
+    let setup = Setup { partitions: Some(Interval::Day), ..with_role("reader") };
+    let mut config = config(control.url(), &source(&["shop.outbox"]));
+    config.source_options.mode = SourceMode::Polling;
     for _ in 0..2 {
-        apply_with(&control, &source(&["shop.outbox"]), &setup).await.unwrap();
+        apply(control.url(), &outbox_steps_in_database(&config, &setup).await.unwrap()).await.unwrap();
     }
     let made = "select (select count(*) from pg_publication) + (select count(*) from pg_replication_slots)
         + (select count(*) from pg_roles where rolname = 'reader' and rolreplication)";
@@ -125,9 +146,9 @@ async fn an_inbox_takes_each_event_once() {
     let url = server.url().parse().unwrap();
     let table = "stock.inbox".parse().unwrap();
     for _ in 0..2 {
-        apply_inbox(&url, &table).await.unwrap();
+        apply(&url, &inbox_steps(&table)).await.unwrap();
     }
-    assert_eq!(inbox_statements(&table).len(), 2);
+    assert!(script(&inbox_steps(&table)).contains("CREATE SCHEMA"));
     let client = server.connect().await.unwrap();
     let insert =
         "insert into stock.inbox (event_id) values ('00000000-0000-0000-0000-000000000001') on conflict do nothing";

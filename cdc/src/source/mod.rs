@@ -26,9 +26,10 @@ use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
-use crate::postgres::{ControlError, Lsn, PostgresUrl, ServerIdentity};
+use crate::postgres::{Control, ControlError, Lsn, PostgresUrl, ServerIdentity};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
+use crate::setup::own_schema::{self, MigrationError};
 
 pub(crate) use crate::postgres::walsender::ReplicationEvent;
 
@@ -252,4 +253,12 @@ fn of_failures(config: &ConnectorConfig, failures: Vec<CheckFailure>, has_slot: 
         Some(reasons) if config.autocreate().is_some() => ReplicationError::Lost(reasons.join("; ").into()),
         _ => ReplicationError::NotReady(failures),
     }
+}
+
+/// Brings pillion's own SQL beside the outbox to this version's revision.
+async fn migrate(control: &Control, config: &ConnectorConfig) -> Result<(), ReplicationError> {
+    own_schema::migrate(control, config).await.map_err(|error| match error {
+        MigrationError::Postgres(error) => of_control(error),
+        MigrationError::Refused(reason) => ReplicationError::Halted(reason),
+    })
 }

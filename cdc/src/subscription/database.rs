@@ -13,31 +13,26 @@ use super::error::SubscriptionError::{Fatal, Unavailable};
 use super::error::{Result, SubscriptionError};
 use super::schema::{
     self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TYPE_FUNCTIONS, TYPE_SEQUENCE,
-    TYPE_TABLES, TYPES_REVISION, UNDONE_REVISION, UNDONE_TABLE,
+    TYPE_TABLES, UNDONE_TABLE,
 };
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
-use crate::postgres::quoting::{identifier, literal, shell_word};
+use crate::postgres::quoting::literal;
 use crate::postgres::server::IS_READ_ONLY;
 use crate::postgres::{Control, ControlError, ask};
-use crate::setup::service::is_managed_schema;
+use crate::setup::schemas::is_managed_schema;
+use crate::setup::{Setup, apply_on};
 
-/// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
+/// Checks that the steps of [`setup_steps`](super::setup_steps) suit the database.
 ///
 /// # Errors
-/// If the database is unavailable, has tables of another format, or rejects a statement.
-pub async fn apply(config: &SubscriptionConfig, sql: &str) -> Result<()> {
-    let database = Database::connect(config).await?;
-    database.objects().await?;
-    database.create(sql).await
+/// If the database is unavailable, has another encoding than UTF-8, or has the tables of a newer version.
+pub async fn check_setup(config: &SubscriptionConfig) -> Result<()> {
+    Database::connect(config).await?.objects().await.map(drop)
 }
 
 pub(super) struct Database<'a> {
     control: Control,
     pub(super) config: &'a SubscriptionConfig,
-    /// Whether the objects for event types were installed when [`open`](Self::open) began.
-    pub(super) has_types: bool,
-    /// The same for the table of undone events.
-    pub(super) has_undone: bool,
 }
 
 /// A table or function that exists.
@@ -48,73 +43,90 @@ struct Object {
     is_granted: bool,
     lacks_key: bool,
     hides_rows: bool,
+    is_owned: bool,
     revision: Option<u32>,
 }
 
 impl<'a> Database<'a> {
-    /// Connects, and checks the tables and functions. `may_create` creates the missing ones, and updates old ones.
-    pub(super) async fn open(config: &'a SubscriptionConfig, may_create: bool) -> Result<Self> {
-        let mut database = Self::connect(config).await?;
-        let SubscriptionConfig { name, table, .. } = config;
+    /// As [`open`](Self::open), but it first migrates older SQL that the login owns. `auto.init` also creates missing objects.
+    pub(super) async fn migrate_and_open(config: &'a SubscriptionConfig) -> Result<Self> {
+        let database = Self::connect(config).await?;
         let objects = database.objects().await?;
-        database.has_types = objects.iter().any(|object| object.revision >= Some(TYPES_REVISION));
-        let for_types = TYPE_TABLES.iter().chain(&TYPE_FUNCTIONS).filter(|_| database.has_types);
-        database.has_undone = objects.iter().any(|object| object.revision >= Some(UNDONE_REVISION));
-        let for_undone = [UNDONE_TABLE].iter().filter(|_| database.has_undone);
-        let mut expected = TABLES
-            .iter()
-            .chain(&FUNCTIONS)
-            .chain(for_types)
-            .chain(for_undone)
-            .map(|suffix| format!("{}{suffix}", table.name));
-        match expected.find(|expected| objects.iter().all(|object| object.name != *expected)) {
-            Some(missing)
-                if missing == table.name
-                    && !config.is_disposable
-                    && objects.iter().any(|it| it.name == format!("{missing}_offsets")) =>
-            {
-                return Err(Fatal(format!(
-                    "{table} does not exist any more. Restore it, or accept the loss of its waiting events with \
-                     `pillion subscription init {name} --apply`"
-                )));
+        let is_older = is_older(&objects);
+        let may_migrate = is_older && objects.iter().all(|object| object.is_owned);
+        if may_migrate || !is_older && config.auto_init && database.missing(&objects).is_some() {
+            database.refuse_dropped_table(&objects)?;
+            let steps = schema::setup_steps(&config.table, &Setup::default());
+            apply_on(&database.control, &steps).await.map_err(|error| {
+                let message = error.to_string();
+                if matches!(error.cause.into(), Fatal(_)) { Fatal(message) } else { Unavailable(message) }
+            })?;
+            if may_migrate {
+                tracing::info!(table = %config.table, revision = REVISION, "pillion's SQL was migrated");
             }
-            Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
-            Some(missing) if is_managed_schema(&table.schema) => {
-                return Err(Fatal(format!(
-                    "{}.{missing} does not exist in database {}. Run `pillion setup {name} --role {} --apply` \
-                     with an administrator's database URL",
-                    table.schema,
-                    config.postgres.database(),
-                    shell_word(config.postgres.user()).unwrap_or_else(|| "ROLE".to_owned())
-                )));
-            }
-            Some(missing) => {
-                return Err(Fatal(format!(
-                    "{}.{missing} does not exist in database {}. Run `pillion subscription init {name} --apply`, or \
-                     add the SQL that it prints without --apply to your migrations",
-                    table.schema,
-                    config.postgres.database()
-                )));
-            }
-            None if may_create && database.is_outdated().await? => {
-                // The old functions keep working, and are reported as a problem.
-                if let Err(error) = database.create(&schema::init_sql(table, None, None)).await {
-                    tracing::warn!(%error, "the subscription's functions were not updated");
-                }
-            }
-            None => {}
         }
-        database.check_access(&objects).await?;
-        let query = format!("SELECT to_json(name) FROM {}", database.name("_owner"));
-        match database.value::<Option<String>>(&query).await? {
+        database.checked().await
+    }
+
+    /// Connects, and checks the tables and functions.
+    pub(super) async fn open(config: &'a SubscriptionConfig) -> Result<Self> {
+        Self::connect(config).await?.checked().await
+    }
+
+    async fn checked(self) -> Result<Self> {
+        let SubscriptionConfig { name, table, postgres, .. } = self.config;
+        let objects = self.objects().await?;
+        self.refuse_dropped_table(&objects)?;
+        let command = match is_managed_schema(&table.schema) {
+            true => format!("`pillion setup {name} --apply`"),
+            false => format!("`pillion subscription init {name} --apply`"),
+        };
+        if is_older(&objects) {
+            return Err(Fatal(format!(
+                "{table} has the SQL of an earlier release. Pillion migrates it at its start only if role {} owns it. \
+                 Otherwise, run {command} with the database URL of its owner or an administrator",
+                postgres.user()
+            )));
+        }
+        if let Some(missing) = self.missing(&objects) {
+            return Err(Fatal(format!(
+                "{}.{missing} does not exist in database {}. Run {command}, or add the SQL that it prints without --apply \
+                 to your migrations",
+                table.schema,
+                postgres.database()
+            )));
+        }
+        self.check_access(&objects).await?;
+        let query = format!("SELECT to_json(name) FROM {}", self.name("_owner"));
+        match self.value::<Option<String>>(&query).await? {
             Some(owner) if owner != *name => Err(Fatal(format!(
                 "{table} belongs to the subscription {owner}. Set another subscription.{name}.table. If you have \
                  renamed the subscription, run `UPDATE {} SET name = {};`",
-                database.name("_owner"),
+                self.name("_owner"),
                 literal(name)
             ))),
-            _ => Ok(database),
+            _ => Ok(self),
         }
+    }
+
+    /// The name of the first table or function that does not exist.
+    fn missing(&self, objects: &[Object]) -> Option<String> {
+        let suffixes = [&TABLES[..], &FUNCTIONS, &TYPE_TABLES, &TYPE_FUNCTIONS, &[UNDONE_TABLE]].concat();
+        let mut expected = suffixes.into_iter().map(|suffix| format!("{}{suffix}", self.config.table.name));
+        expected.find(|expected| objects.iter().all(|object| object.name != *expected))
+    }
+
+    /// Only a person may accept that the events in a dropped table are lost.
+    fn refuse_dropped_table(&self, objects: &[Object]) -> Result<()> {
+        let SubscriptionConfig { name, table, is_disposable, .. } = self.config;
+        let exists = |suffix: &str| objects.iter().any(|object| object.name == format!("{}{suffix}", table.name));
+        if exists("") || !exists("_offsets") || *is_disposable {
+            return Ok(());
+        }
+        Err(Fatal(format!(
+            "{table} does not exist any more. Restore it, or accept the loss of its waiting events with \
+             `pillion subscription init {name} --apply`"
+        )))
     }
 
     /// Fails unless pillion's role can use all of these objects.
@@ -127,9 +139,7 @@ impl<'a> Database<'a> {
         }
         if let Some(denied) = objects.iter().find(|object| !object.is_granted) {
             let role: String = self.value("SELECT to_json(current_user)").await?;
-            let mut grants = schema::grants(table, &role, false);
-            grants.extend(schema::type_grants(table, &role).into_iter().filter(|_| self.has_types));
-            grants.extend(self.has_undone.then(|| schema::undone_grant(table, &role)));
+            let grants = schema::grants(table, &role, false);
             let (object, grants) = (format!("{}.{}", table.schema, denied.name), grants.join(" "));
             return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
         }
@@ -149,42 +159,6 @@ impl<'a> Database<'a> {
             true => Err(read_only(self.config)),
             false => Ok(()),
         }
-    }
-
-    /// Fails unless the objects for event types are installed.
-    pub(super) fn require_types(&self) -> Result<()> {
-        self.require_setup(self.has_types)
-    }
-
-    /// Fails unless the table of undone events is installed.
-    pub(super) fn require_undone(&self) -> Result<()> {
-        self.require_setup(self.has_undone)
-    }
-
-    fn require_setup(&self, is_installed: bool) -> Result<()> {
-        if is_installed {
-            return Ok(());
-        }
-        let SubscriptionConfig { name, table, .. } = self.config;
-        let command = match table.schema.as_str() {
-            schema if is_managed_schema(schema) => format!("`pillion setup {name} --apply`"),
-            _ => format!("`pillion subscription init {name} --apply`"),
-        };
-        Err(Fatal(format!(
-            "an earlier release has installed the functions of {table}. Run {command} with an administrator's \
-             database URL first"
-        )))
-    }
-
-    /// Whether a function has an older revision than this version installs.
-    pub(super) async fn is_outdated(&self) -> Result<bool> {
-        let query = format!(
-            "SELECT to_json(count(*) > 0) FROM pg_proc
-             WHERE proname IN ({}) AND pronamespace = to_regnamespace({}) AND {INSTALLED_REVISION} < {REVISION}",
-            self.names(&FUNCTIONS),
-            literal(&identifier(&self.config.table.schema))
-        );
-        self.value(&query).await
     }
 
     /// A list of literals with the unqualified names that have these suffixes.
@@ -225,7 +199,7 @@ impl<'a> Database<'a> {
 
     pub(super) async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
         let control = bounded(&SUBSCRIPTION, Control::connect(&config.postgres)).await?;
-        let database = Self { control, config, has_types: false, has_undone: false };
+        let database = Self { control, config };
         let query = "SELECT json_build_array(current_setting('server_encoding'), current_setting('transaction_read_only')::bool)";
         let (encoding, is_read_only): (String, bool) = database.value(query).await?;
         match encoding.as_str() {
@@ -238,40 +212,27 @@ impl<'a> Database<'a> {
         }
     }
 
-    async fn create(&self, sql: &str) -> Result<()> {
-        // A connector may be creating the same schema.
-        let statements = format!("SELECT pg_advisory_xact_lock({}); {sql}", crate::setup::LOCK);
-        self.value(&statements).await.map_err(|error| match error {
-            Fatal(reason) => Fatal(format!(
-                "cannot create or update {}: {reason}. Use a role that owns it or may create tables there, and a name that \
-                 no other table has. To set up only a new service, name it in the command",
-                self.config.table
-            )),
-            other => other,
-        })
-    }
-
-    /// Refuses another format. A missing comment is accepted, because some schema dumps omit comments.
+    /// Refuses another format, and a newer revision. A missing comment is accepted, because some schema dumps omit comments.
     async fn objects(&self) -> Result<Vec<Object>> {
         let table = &self.config.table;
         let query = format!(
-            "SELECT name, comment, lacks_key, hides_rows, revision,
+            "SELECT name, comment, lacks_key, hides_rows, revision, pg_has_role(owner, 'USAGE') AS is_owned,
                 is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
-                SELECT relname AS name, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
+                SELECT relname AS name, relowner AS owner, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
                     (SELECT bool_and(has_table_privilege(oid, p)) FROM unnest('{{select,insert,update,delete}}'::text[]) p)
                     AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key,
                     row_security_active(oid) AS hides_rows, NULL::int AS revision
                 FROM pg_class WHERE relname IN ({})
                 UNION ALL
-                SELECT proname, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false,
+                SELECT proname, proowner, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false,
                     false, {INSTALLED_REVISION}
                 FROM pg_proc WHERE proname IN ({})
                 UNION ALL
-                SELECT relname, relnamespace, NULL,
+                SELECT relname, relowner, relnamespace, NULL,
                     has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false, false, NULL
                 FROM pg_class WHERE relkind = 'S' AND relname IN ({})
                 UNION ALL
-                SELECT proname, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL
+                SELECT proname, proowner, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL
                 FROM pg_proc WHERE proname IN ({})
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             self.names(&[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE]].concat()),
@@ -286,9 +247,16 @@ impl<'a> Database<'a> {
             Some(other) => Err(Fatal(format!(
                 "{table} is marked as \"{other}\", but this version needs \"{COMMENT}\"; upgrade pillion, or use another table"
             ))),
+            None if objects.iter().any(|object| object.revision > Some(REVISION)) => {
+                Err(Fatal(format!("a newer version of pillion has installed the SQL of {table}; use that version")))
+            }
             None => Ok(objects),
         }
     }
+}
+
+fn is_older(objects: &[Object]) -> bool {
+    objects.iter().filter_map(|object| object.revision).any(|revision| revision < REVISION)
 }
 
 fn read_only(config: &SubscriptionConfig) -> SubscriptionError {

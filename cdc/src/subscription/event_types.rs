@@ -122,9 +122,6 @@ impl EventTypes {
     }
 
     async fn read(database: &Database<'_>, limit: u32) -> Result<Self> {
-        if !database.has_types {
-            return Ok(Self::default());
-        }
         let [types, workers, wanted, take_time] =
             ["_types", "_workers", "_wanted", "_take_time"].map(|suffix| database.name(suffix));
         let query = format!(
@@ -146,12 +143,12 @@ impl EventTypes {
     }
 }
 
-/// Reads all event types. There are none if the functions have an older revision.
+/// Reads all event types.
 ///
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn event_types(config: &SubscriptionConfig) -> Result<EventTypes> {
-    EventTypes::read(&Database::open(config, false).await?, TYPES_MAX).await
+    EventTypes::read(&Database::open(config).await?, TYPES_MAX).await
 }
 
 /// Ignores event types until a worker requests them, and returns the number of waiting events that it has deleted.
@@ -159,8 +156,7 @@ pub async fn event_types(config: &SubscriptionConfig) -> Result<EventTypes> {
 /// # Errors
 /// If the database or its tables cannot be used, or a running worker requests one of the types.
 pub async fn ignore(config: &SubscriptionConfig, names: &[String]) -> Result<u64> {
-    let database = Database::open(config, false).await?;
-    database.require_types()?;
+    let database = Database::open(config).await?;
     let names = Vec::from_iter(names.iter().map(|name| literal(name))).join(", ");
     database.value(&format!("SELECT {}(ARRAY[{names}]::text[])", database.name("_ignore"))).await
 }

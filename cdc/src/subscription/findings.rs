@@ -90,7 +90,6 @@ impl Findings {
         if entries.is_empty() {
             return Ok(());
         }
-        database.require_undone()?;
 
         let table = database.name(UNDONE_TABLE);
         let ids = Vec::from_iter(entries.iter().map(|entry| literal(&entry.id))).join(", ");

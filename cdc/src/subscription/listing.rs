@@ -25,7 +25,7 @@ pub struct PendingEvent {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn pending_events(config: &SubscriptionConfig, key: &str, limit: usize) -> Result<Vec<PendingEvent>> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let table = database.name("");
     let is_match = match key {
         "" => "true".to_owned(),

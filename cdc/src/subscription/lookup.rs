@@ -85,7 +85,7 @@ impl SubscriptionConfig {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sought]) -> Result<Received> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let [table, offsets, checkpoints] = ["", "_offsets", "_checkpoints"].map(|suffix| database.name(suffix));
     let (fields, is_match) = term.sql(["key", "id", "type", "payload"], &["tracingspancontext"]);
     let is_known = r#"(topic, partition, record_offset) IN (SELECT topic, partition, "offset" FROM known)"#;
@@ -102,26 +102,23 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
         "false AS is_set_aside, e.xmax IN (SELECT transactionid FROM pg_locks WHERE granted) IS TRUE AS is_taken,
          (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head WHERE lane = e.lane ORDER BY head.seq LIMIT 1) AS blocked_by"
     );
-    let mut events = rows(&table, &states, "true");
-    let (mut skipped, mut any_type_taken) = ("json_build_array()".to_owned(), "NULL".to_owned());
-    if database.has_types {
-        let [aside, types, take_time] = ["_aside", "_types", "_take_time"].map(|suffix| database.name(suffix));
-        // The types that the service has never requested have most of these rows, and their records are still in the topics.
-        let names = format!(
-            "name = ANY (ARRAY(SELECT {TYPE_NAME} FROM known e UNION SELECT '' UNION SELECT name FROM {types} WHERE requested_at IS NOT NULL))"
-        );
-        events = format!("{events} UNION ALL {}", rows(&aside, "true, false, NULL", &names));
-        skipped = format!(
-            r#"ARRAY(SELECT json_build_array(topic, partition, "offset", is_discarded) FROM known
+    let [aside, types, take_time] = ["_aside", "_types", "_take_time"].map(|suffix| database.name(suffix));
+    // The types that the service has never requested have most of these rows, and their records are still in the topics.
+    let names = format!(
+        "name = ANY (ARRAY(SELECT {TYPE_NAME} FROM known e UNION SELECT '' UNION SELECT name FROM {types} WHERE requested_at IS NOT NULL))"
+    );
+    let events = format!("{} UNION ALL {}", rows(&table, &states, "true"), rows(&aside, "true, false, NULL", &names));
+    let skipped = format!(
+        r#"ARRAY(SELECT json_build_array(topic, partition, "offset", is_discarded) FROM known
                 JOIN {} ON fingerprint = {}(topic, partition, "offset", id, type))"#,
-            database.name("_skipped"),
-            database.name("_fingerprint")
-        );
-        // A sought record has no id from another header, so its fingerprint would not be found.
-        if config.id_header.as_deref().is_none_or(|header| header == "id") {
-            any_type_taken = format!("(SELECT last_value * 1000 FROM {take_time})");
-        }
-    }
+        database.name("_skipped"),
+        database.name("_fingerprint")
+    );
+    // A sought record has no id from another header, so its fingerprint would not be found.
+    let any_type_taken = match config.id_header.as_deref() {
+        None | Some("id") => format!("(SELECT last_value * 1000 FROM {take_time})"),
+        Some(_) => "NULL".to_owned(),
+    };
     let is_of_known = "(topic, partition) IN (SELECT topic, partition FROM known)";
     let query = format!(
         r#"{LOOKUP} WITH known AS (

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::error::{Result, SubscriptionError};
+use super::error::Result;
 use super::event_types::EventTypes;
 use super::handlers::Rollbacks;
 use super::queue::Queue;
@@ -40,7 +40,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 }
 
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let [mut next_warning, mut active, mut interrupted] = [Instant::now(); 3];
     let activity = || status.update(|status| (status.state, status.delivered, status.sessions));
     let mut rollbacks = Rollbacks::default();
@@ -59,10 +59,6 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         }
         update_types(&database, status).await?;
         let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
-        if !queue.is_outdated && !database.has_undone {
-            // The setup has run since the connection was opened.
-            return Err(SubscriptionError::Changed);
-        }
         let has_undone = queue.held.is_some() || queue.handled_undone.is_some();
         if has_undone {
             undone_events::forget_repeated(&database).await?;
@@ -151,10 +147,8 @@ async fn prune(database: &Database<'_>, deadline: Instant) -> Result<()> {
         let table = database.name(suffix);
         format!("WITH pruned AS (DELETE FROM {table} {} RETURNING 1) SELECT count(*) FROM pruned", expired(&table))
     }));
-    if database.has_types {
-        let forget = staging::forget_skipped(database, &expired(&database.name("_skipped")));
-        statements.push(format!("SELECT {}; {forget}", schema::lock(&database.config.table)));
-    }
+    let forget = staging::forget_skipped(database, &expired(&database.name("_skipped")));
+    statements.push(format!("SELECT {}; {forget}", schema::lock(&database.config.table)));
     for statement in &statements {
         while database.value::<u64>(statement).await? == PRUNED_ROWS_MAX && Instant::now() < deadline {}
     }

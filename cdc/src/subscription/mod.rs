@@ -47,7 +47,7 @@ mod undone_events;
 mod worker_version;
 
 pub use config::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX, SubscriptionConfig, subscription_settings};
-pub use database::apply;
+pub use database::check_setup;
 pub use deletions::{Deletion, Deletions};
 pub use error::SubscriptionError;
 pub use event_types::{EventType, EventTypes, TypeState, event_types, ignore};
@@ -59,7 +59,7 @@ pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets,
 pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
 pub use redelivery::{Choice, Plan, Redelivered, Redelivery, TypeCounts};
 pub use repeats::recognized_age;
-pub use schema::init_sql;
+pub use schema::setup_steps;
 pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
 pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};

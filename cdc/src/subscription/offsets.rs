@@ -48,7 +48,7 @@ pub struct PartitionOffsets {
 /// # Errors
 /// If the database, its tables or the cluster cannot be used.
 pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let admin = topics::connect(config).await?.admin();
     let topics = list_topics(&admin, &database).await?;
     let logs = topics.logs(&admin).await?;
@@ -101,7 +101,7 @@ pub async fn reset(
     target: Target,
     mode: ResetMode,
 ) -> Result<Vec<Planned>> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let client = topics::connect(config).await?;
     let admin = client.admin();
     let topics = list_topics(&admin, &database).await?;
@@ -202,12 +202,10 @@ async fn prepare_repeats(
         let is_chosen = format!("{} AND {CONTENT} IN (SELECT content FROM {TABLE})", staging::has_chosen_key());
         statements.push(format!("DELETE FROM {table} e WHERE {is_chosen}"));
     }
-    if database.has_types {
-        let [recount, types] = ["_recount", "_types"].map(|suffix| database.name(suffix));
-        statements.push(format!("SELECT {recount}(ARRAY(SELECT name FROM {types} WHERE set_aside > 0))"));
-        let is_skipped = staging::is_skipped(database);
-        statements.push(staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {is_skipped}")));
-    }
+    let [recount, types] = ["_recount", "_types"].map(|suffix| database.name(suffix));
+    statements.push(format!("SELECT {recount}(ARRAY(SELECT name FROM {types} WHERE set_aside > 0))"));
+    let is_skipped = staging::is_skipped(database);
+    statements.push(staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {is_skipped}")));
     database.bulk_value::<Option<u64>>(&statements.join(";\n")).await.map(drop)
 }
 
@@ -225,7 +223,7 @@ pub async fn expired_before(
         Target::Time(time_ms) => Some(time_ms),
         _ => return Ok(Vec::new()),
     };
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let admin = topics::connect(config).await?.admin();
     let mut logs = list_topics(&admin, &database).await?.logs(&admin).await?;
     logs.retain(|log| is_selected(&log.topic, log.partition));

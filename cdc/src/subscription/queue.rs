@@ -30,9 +30,6 @@ pub struct Queue {
     pub failing_events: Vec<QueuedEvent>,
     /// The session that has held an event for longest.
     pub holder: Option<Holder>,
-    /// Whether `subscription init` would install newer functions.
-    #[serde(default)]
-    pub is_outdated: bool,
     /// The events that are held because a restore has removed them from their topics.
     pub held: Option<UndoneEvents>,
     /// The events that were handled although their sender has lost them.
@@ -101,7 +98,7 @@ pub struct Affected {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
-    Queue::read(&Database::open(config, false).await?, limit).await
+    Queue::read(&Database::open(config).await?, limit).await
 }
 
 /// The topics of the selected events.
@@ -109,7 +106,7 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Result<Vec<String>> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let condition = condition(config, selection);
     let tables = selected_tables(&database, selection);
     let topics =
@@ -127,7 +124,7 @@ pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u3
     let free = format!("SELECT seq FROM {table} WHERE {} FOR UPDATE SKIP LOCKED", condition(config, selection));
     let update =
         format!("WITH changed AS (UPDATE {table} e SET retry_at = now() WHERE seq IN ({free}) RETURNING {FIELDS})");
-    change(&Database::open(config, false).await?, selection, &update, limit).await
+    change(&Database::open(config).await?, selection, &update, limit).await
 }
 
 /// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
@@ -136,12 +133,8 @@ pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u3
 /// # Errors
 /// As [`retry`], or if a handler holds one of the events for ten seconds.
 pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    let database = Database::open(config, false).await?;
+    let database = Database::open(config).await?;
     let (table, condition) = (config.table.quoted(), condition(config, selection));
-    if !database.has_types {
-        let delete = format!("WITH changed AS (DELETE FROM {table} e WHERE {condition} RETURNING {FIELDS})");
-        return change(&database, selection, &delete, limit).await;
-    }
 
     let [aside, skipped, types, fingerprint] =
         ["_aside", "_skipped", "_types", "_fingerprint"].map(|it| database.name(it));
@@ -197,7 +190,7 @@ impl Queue {
         let queue: Self = database.value(&query).await?;
         // A taken event counts as pending until its handler commits.
         let holder = if queue.pending > 0 { Holder::find(database, "true").await? } else { None };
-        Ok(Self { holder, is_outdated: database.is_outdated().await?, ..queue })
+        Ok(Self { holder, ..queue })
     }
 }
 

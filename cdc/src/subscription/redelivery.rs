@@ -133,8 +133,7 @@ impl<'a> Redelivery<'a> {
     /// # Errors
     /// If the database, its tables or the cluster cannot be used, or a chosen topic is not subscribed.
     pub async fn prepare(config: &'a SubscriptionConfig, choice: &'a Choice) -> Result<Self> {
-        let database = Database::open(config, false).await?;
-        database.require_types()?;
+        let database = Database::open(config).await?;
         let client = topics::connect(config).await?;
         let mut ends = Ends::new();
         staging::begin(&database).await?;

@@ -31,7 +31,7 @@ pub async fn recognized_age(config: &SubscriptionConfig) -> Duration {
 }
 
 async fn age_of_oldest_id(config: &SubscriptionConfig, condition: &str) -> Option<Duration> {
-    let database = Database::open(config, false).await.ok()?;
+    let database = Database::open(config).await.ok()?;
     let age =
         format!("SELECT extract(epoch FROM now() - min(stored_at)) FROM {} WHERE {condition}", database.name("_ids"));
     Duration::try_from_secs_f64(database.value::<Option<f64>>(&age).await.ok()??).ok()

@@ -1,16 +1,15 @@
-//! The SQL that creates a subscription's tables and functions, and their names.
+//! The steps that set up a subscription's tables and functions, and their names.
 
 use crate::postgres::TableName;
 use crate::postgres::quoting::{identifier, literal};
+use crate::setup::migration::{self, Migration};
+use crate::setup::outbox::schema_step;
+use crate::setup::{Object, Setup, Step, ownership, roles};
 
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
-/// The revision of the functions. Raise it with each change of them; older ones must keep working.
-pub(super) const REVISION: u32 = 5;
-/// The first revision that has the objects for event types.
-pub(super) const TYPES_REVISION: u32 = 3;
-/// The first revision that has [`UNDONE_TABLE`].
-pub(super) const UNDONE_REVISION: u32 = 5;
+/// The revision of the tables and functions. Raise it with each change of them. Released workers must keep working.
+pub(super) const REVISION: u32 = 6;
 /// The suffix of the table of undone events, which only pillion uses.
 pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
@@ -38,9 +37,9 @@ pub(super) const TYPE_FUNCTIONS: [&str; 11] = [
     "_drop",
     "_fingerprint",
 ];
-/// The suffixes of the sequence and the functions for workers, which revision 4 has added. A delivery needs none of them.
+/// The suffixes of the sequence and the functions for workers.
 pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
-const WORKER_FUNCTIONS: [&str; 3] = ["_heartbeat", "_attempt", "_abort"];
+pub(super) const WORKER_FUNCTIONS: [&str; 3] = ["_heartbeat", "_attempt", "_abort"];
 const INDEXES: [&str; 6] = ["_lane", "_retry", "_checkpoints_age", "_ids_age", "_aside_name", "_skipped_age"];
 
 /// The number of a type's events that can be set aside. A type that was never requested then becomes ignored, and any
@@ -61,18 +60,67 @@ const BATCH: &str = "(
 /// The first key of the advisory lock. It spells `pill`.
 const LOCK_CLASS: i32 = 0x7069_6c6c;
 
-/// Statements that can run in one transaction, and again. The grants for a role that is not given are comments.
-pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>) -> String {
+/// The changes of the tables: the revision, the suffixes of the objects that it has added, and its SQL.
+const MIGRATIONS: [(u32, &[&str], &str); 4] = [
+    (
+        1,
+        &[
+            "",
+            "_failures",
+            "_owner",
+            "_offsets",
+            "_checkpoints",
+            "_ids",
+            "_lane",
+            "_retry",
+            "_checkpoints_age",
+            "_ids_age",
+        ],
+        include_str!("migrations/001_events.sql"),
+    ),
+    (
+        3,
+        &["_types", "_workers", "_take_time", "_aside", "_skipped", "_aside_name", "_skipped_age"],
+        include_str!("migrations/003_event_types.sql"),
+    ),
+    (4, &[WORKER_SEQUENCE], include_str!("migrations/004_worker_version.sql")),
+    (5, &[UNDONE_TABLE], include_str!("migrations/005_undone_events.sql")),
+];
+
+/// The steps that create or migrate the tables and functions of the subscription that delivers to `table`.
+pub fn setup_steps(table: &TableName, setup: &Setup) -> Vec<Step> {
+    let migrations = MIGRATIONS.map(|(revision, suffixes, sql)| Migration {
+        revision,
+        creates: suffixes.iter().map(|suffix| object(table, suffix)).collect(),
+        sql: expand(sql, table),
+    });
+    let migrate = migration::statement(&expand("{installed_revision}", table), REVISION, &migrations);
+    let functions = expand(include_str!("functions.sql"), table).trim_end().to_owned();
+    let mut steps = roles::login(setup);
+    steps.extend(schema_step(table));
+    steps.push(Step::new(Object::Subscription(table.clone()), [migrate, functions]));
+    for (role, is_worker) in [(&setup.role, false), (&setup.worker_role, true)] {
+        let step =
+            |role: &String| Step::new(Object::Privileges(role.clone()), [grants(table, role, is_worker).join("\n")]);
+        steps.extend(role.iter().map(step));
+    }
+    steps.push(ownership::of_tables(table_names(table), &function_names(table), setup.owner.as_deref()));
+    steps
+}
+
+/// Replaces the placeholders of an SQL file.
+fn expand(template: &str, table: &TableName) -> String {
     let tables = TYPE_TABLES.map(|suffix| format!("TABLE {}", object(table, suffix)));
     let added_functions = [&TYPE_FUNCTIONS[..], &WORKER_FUNCTIONS].concat();
     let functions = added_functions.iter().map(|suffix| format!("FUNCTION {}", object(table, suffix)));
     let added_objects = Vec::from_iter(tables.into_iter().chain(functions).map(|name| literal(&name)));
-    let mut sql = include_str!("schema.sql").to_owned();
+    let installed =
+        format!("coalesce((SELECT {INSTALLED_REVISION} FROM pg_proc WHERE oid = to_regproc('{{table_take}}')), 0)");
+    let mut sql = template.to_owned();
     // A value may contain the placeholders that follow it.
     for (placeholder, value) in [
         ("{types.sql}", include_str!("types.sql")),
         ("{workers.sql}", include_str!("workers.sql")),
-        ("{undone.sql}", include_str!("undone.sql")),
         ("{adoption.sql}", include_str!("adoption.sql")),
         ("{batch}", BATCH),
         ("{event_columns}", EVENT_COLUMNS),
@@ -86,7 +134,7 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
         ("{channel}", &literal(&table.name)),
         ("{sequence}", &literal(&object(table, SEQUENCE))),
         ("{revision}", &REVISION.to_string()),
-        ("{installed_revision}", INSTALLED_REVISION),
+        ("{installed_revision}", &installed),
     ] {
         sql = sql.replace(placeholder, value);
     }
@@ -98,23 +146,6 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
     }
     for suffix in INDEXES {
         sql = sql.replace(&format!("{{index{suffix}}}"), &identifier(&format!("{}{suffix}", table.name)));
-    }
-    if table.schema != "public" {
-        // IF NOT EXISTS would need the privilege to create schemas even if this one exists. `to_regnamespace` could miss
-        // a schema that was created during the wait for a lock.
-        let schema = identifier(&table.schema);
-        let is_missing = format!("NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = {})", literal(&table.schema));
-        sql = format!("DO $$ BEGIN IF {is_missing} THEN CREATE SCHEMA {schema}; END IF; END $$;\n\n{sql}");
-    }
-    for (role, example, is_worker) in [(role, "pillion", false), (worker_role, "worker", true)] {
-        sql.push('\n');
-        let name = role.unwrap_or(example);
-        let mut statements =
-            [grants(table, name, is_worker), type_grants(table, name), worker_grants(table, name)].concat();
-        statements.extend((!is_worker).then(|| undone_grant(table, name)));
-        for statement in statements {
-            sql.push_str(&format!("{}{statement}\n", if role.is_some() { "" } else { "-- " }));
-        }
     }
     sql
 }
@@ -140,46 +171,33 @@ pub(crate) fn function_names(table: &TableName) -> Vec<String> {
     FUNCTIONS.iter().chain(&TYPE_FUNCTIONS).chain(&WORKER_FUNCTIONS).map(|suffix| object(table, suffix)).collect()
 }
 
-/// The privileges of pillion's role, or of the workers', on the objects that every revision has.
+/// The privileges of a login of pillion's that does not own the tables, or of the workers' role.
 pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<String> {
-    let (privileges, tables, functions) = match is_worker {
-        true => ("SELECT, INSERT, UPDATE, DELETE", &TABLES[..2], &FUNCTIONS[..2]),
-        false => ("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", &TABLES[..], &FUNCTIONS[1..]),
-    };
     let role = identifier(role);
-    vec![
-        format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema)),
-        format!("GRANT {privileges} ON {} TO {role};", list(table, tables)),
-        format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, functions)),
-        match is_worker {
-            true => format!("GRANT SELECT (name) ON {} TO {role};", object(table, "_owner")),
-            false => format!("GRANT USAGE, UPDATE ON SEQUENCE {} TO {role};", object(table, SEQUENCE)),
-        },
-    ]
-}
-
-/// The privileges on the objects for event types. Workers need the same as pillion, because a request moves events.
-pub(super) fn type_grants(table: &TableName, role: &str) -> Vec<String> {
-    let role = identifier(role);
-    vec![
-        format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {role};", list(table, &TYPE_TABLES)),
-        format!("GRANT SELECT, UPDATE ON SEQUENCE {} TO {role};", object(table, TYPE_SEQUENCE)),
-        format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, &TYPE_FUNCTIONS)),
-    ]
-}
-
-/// The privileges of pillion's role on the table of undone events.
-pub(super) fn undone_grant(table: &TableName, role: &str) -> String {
-    format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {};", object(table, UNDONE_TABLE), identifier(role))
-}
-
-/// The privileges on the objects for workers. Pillion's role needs them to read the workers' version.
-fn worker_grants(table: &TableName, role: &str) -> Vec<String> {
-    let role = identifier(role);
-    vec![
-        format!("GRANT SELECT, UPDATE ON SEQUENCE {} TO {role};", object(table, WORKER_SEQUENCE)),
-        format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(table, &WORKER_FUNCTIONS)),
-    ]
+    let grant =
+        |privileges: &str, suffixes: &[&str]| format!("GRANT {privileges} {} TO {role};", list(table, suffixes));
+    let mut grants = vec![format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema))];
+    if is_worker {
+        grants.extend([
+            grant("SELECT, INSERT, UPDATE, DELETE ON", &TABLES[..2]),
+            grant("EXECUTE ON FUNCTION", &FUNCTIONS[..2]),
+            grant("SELECT (name) ON", &["_owner"]),
+        ]);
+    } else {
+        grants.extend([
+            grant("SELECT, INSERT, UPDATE, DELETE, TRUNCATE ON", &TABLES),
+            grant("SELECT, INSERT, UPDATE, DELETE ON", &[UNDONE_TABLE]),
+            grant("EXECUTE ON FUNCTION", &FUNCTIONS[1..]),
+            grant("USAGE, UPDATE ON SEQUENCE", &[SEQUENCE]),
+        ]);
+    }
+    // Both need these, because a worker's request moves events, and pillion reads the workers' version.
+    grants.extend([
+        grant("SELECT, INSERT, UPDATE, DELETE ON", &TYPE_TABLES),
+        grant("SELECT, UPDATE ON SEQUENCE", &[TYPE_SEQUENCE, WORKER_SEQUENCE]),
+        grant("EXECUTE ON FUNCTION", &[&TYPE_FUNCTIONS[..], &WORKER_FUNCTIONS].concat()),
+    ]);
+    grants
 }
 
 fn list(table: &TableName, suffixes: &[&str]) -> String {

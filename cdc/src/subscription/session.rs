@@ -59,7 +59,7 @@ pub(super) async fn run(
 ) -> Result<Infallible> {
     status.update(|it| it.has_caught_up = false);
     config.senders.require_no_rewind()?;
-    let database = &Database::open(config, config.auto_init).await?;
+    let database = &Database::migrate_and_open(config).await?;
     let client = topics::connect(config).await?;
     config.senders.until_checked(database, &client, history).await?;
     // A rewind that is reported from now on ends the session, even if a recovery follows at once.

@@ -161,8 +161,7 @@ impl<'a> Staging<'a> {
 
 /// The tables in which events wait.
 pub(super) fn waiting_tables(database: &Database<'_>) -> Vec<String> {
-    let suffixes = if database.has_types { &["", "_aside"][..] } else { &[""] };
-    suffixes.iter().map(|suffix| database.name(suffix)).collect()
+    ["", "_aside"].iter().map(|suffix| database.name(suffix)).collect()
 }
 
 /// A condition that holds if the row `e` of a waiting table has the key of a copied record. It saves computing digests.

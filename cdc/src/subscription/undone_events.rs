@@ -26,9 +26,6 @@ pub struct UndoneEvents {
 
 /// SQL for the [`UndoneEvents`] in this state as JSON, which is NULL if there are none.
 pub(super) fn summary(database: &Database<'_>, state: &str) -> String {
-    if !database.has_undone {
-        return "NULL".to_owned();
-    }
     let rows = format!("{} WHERE state = '{state}'", database.name(UNDONE_TABLE));
     format!(
         "(SELECT json_build_object('count', count(*), 'dismissalId', {dismissal_id}, 'table', {table},
@@ -63,8 +60,7 @@ pub(super) async fn forget_repeated(database: &Database<'_>) -> Result<()> {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn release_held(config: &SubscriptionConfig) -> Result<u64> {
-    let database = Database::open(config, false).await?;
-    database.require_undone()?;
+    let database = Database::open(config).await?;
     let [table, aside, ids, undone] = ["", "_aside", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
     let sequence = literal(&database.name(SEQUENCE));
     // An event whose id is remembered has been delivered again. Logical replication copies the rows without the sequence.
@@ -91,8 +87,7 @@ pub async fn release_held(config: &SubscriptionConfig) -> Result<u64> {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn discard_held(config: &SubscriptionConfig) -> Result<u64> {
-    let database = Database::open(config, false).await?;
-    database.require_undone()?;
+    let database = Database::open(config).await?;
     forget_repeated(&database).await?;
     let undone = database.name(UNDONE_TABLE);
     let statement =
@@ -105,8 +100,7 @@ pub async fn discard_held(config: &SubscriptionConfig) -> Result<u64> {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn dismiss_handled(config: &SubscriptionConfig, id: &str) -> Result<bool> {
-    let database = Database::open(config, false).await?;
-    database.require_undone()?;
+    let database = Database::open(config).await?;
     let rows = format!("{} WHERE state = 'handled'", database.name(UNDONE_TABLE));
     let statement = format!(
         "WITH dismissed AS (DELETE FROM {rows} AND {} = (SELECT {} FROM {rows}) RETURNING 1)

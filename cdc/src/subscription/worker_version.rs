@@ -8,11 +8,10 @@ use crate::postgres::quoting::literal;
 
 /// The version in the first line of each worker. Raise it in all of them with any change that running ones should get.
 pub const WORKER_VERSION: u32 = 2;
-/// A worker notes its version every ten seconds, unless a slow handler occupies a worker of version 1.
+/// A worker notes its version every ten seconds.
 const RUNNING_SECONDS: u32 = 30;
 
-/// The oldest version among the running workers. A caller of the function that takes every type counts as version 1.
-/// It is `None` if no worker has noted a version, which the functions of earlier releases never do.
+/// The oldest version among the running workers. It is `None` if no worker has noted a version.
 ///
 /// # Errors
 /// If the database cannot be used.

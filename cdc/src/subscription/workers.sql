@@ -1,6 +1,3 @@
--- The oldest version of a worker that is running, plus 1000 times the Unix time at which it was last seen.
-CREATE SEQUENCE IF NOT EXISTS {table_worker_version} MINVALUE 0 START 0 OWNED BY {table_workers}.running_since;
-
 -- A worker calls this every five seconds, in a transaction of its own. It requests the types unless they are null, and
 -- records the version of a generated worker. The result has messages for the worker's log.
 CREATE OR REPLACE FUNCTION {table_heartbeat}(types text[], worker_version integer DEFAULT NULL) RETURNS SETOF text

@@ -36,7 +36,7 @@ pub(crate) fn with(mut config: ConnectorConfig, options: &[(&str, &str)]) -> Con
 }
 
 pub(crate) async fn init(config: &ConnectorConfig) -> Result<()> {
-    assert_eq!(setup::apply_capture(config, &Setup::default()).await?, [""; 0]);
+    assert_eq!(crate::set_up_capture(config, &Setup::default()).await?, [""; 0]);
     Ok(())
 }
 
@@ -101,7 +101,7 @@ async fn unusable_identities_are_refused_before_anything_is_published_and_the_pr
         identity("part", "FULL"),
     ];
     assert_eq!(fixes(&said), expected, "{said}");
-    assert_eq!(setup::apply_capture(&config(), &Setup::default()).await?.len(), expected.len());
+    assert_eq!(crate::set_up_capture(&config(), &Setup::default()).await?.len(), expected.len());
     assert_says(&config(), Check::Tables, Verdict::Failed, &expected[0]).await;
     let created = "select from pg_publication union all select from pg_replication_slots";
     assert!(client.query(created, &[]).await?.is_empty());
@@ -279,7 +279,7 @@ async fn only_the_user_publishes_a_table_whose_new_partitions_would_have_no_iden
             .await?;
         let said = halt(config(&server, table), &recorder).await?;
         assert!(said.contains("Add a primary key"), "{said}");
-        assert_eq!(setup::apply_capture(&config(&server, table), &Setup::default()).await?.len(), 1);
+        assert_eq!(crate::set_up_capture(&config(&server, table), &Setup::default()).await?.len(), 1);
         assert!(!published(&client).await?.contains(&table.to_owned()));
         client.batch_execute(said.split('`').nth(1).unwrap()).await?;
         assert_says(&config(&server, table), Check::Tables, Verdict::Warning, "a new partition has no replica").await;
@@ -391,7 +391,9 @@ async fn a_limited_role_is_told_what_it_lacks_and_streams_past_a_locked_table() 
     assert_says(&reading, Check::Tables, Verdict::Failed, r#"GRANT SELECT ON "public"."a" TO "relay""#).await;
 
     let setup = Setup { role: Some("relay".to_owned()), ..Setup::default() };
-    for statement in setup::inspect(&config(&server, "a,locked"), &setup).await?.statements {
+    for statement in
+        setup::inspect(&config(&server, "a,locked"), &setup).await?.steps.into_iter().flat_map(|step| step.statements)
+    {
         client.batch_execute(&statement).await?;
     }
     assert_says(&reading, Check::Tables, Verdict::Passed, "public.a, public.locked published").await;

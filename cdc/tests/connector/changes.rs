@@ -287,7 +287,7 @@ async fn a_snapshot_that_waits_for_a_rewrite_reads_the_rewritten_rows() -> Resul
     );
     let setup = Setup::new(&tables, Rules::default()).await?;
     let config = setup.config(&[("snapshot.mode", "initial")]);
-    pillion_cdc::setup::apply_capture(&config, &Default::default()).await?;
+    crate::set_up_capture(&config, &Default::default()).await?;
     let migration = setup.server.connect().await?;
     migration.batch_execute("begin; lock items_rest").await?;
     let running = start(config, &setup.recorder);

@@ -27,7 +27,7 @@ fn config_for(server: &Server, postgres: PostgresUrl) -> ConnectorConfig {
 
 /// Connects and writes, which only a primary allows.
 async fn write(url: &PostgresUrl) -> Result<(), ControlError> {
-    setup::apply_inbox(url, &"public.inbox".parse::<TableName>().unwrap()).await
+    Ok(setup::apply(url, &setup::inbox_steps(&"public.inbox".parse::<TableName>().unwrap())).await?)
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ async fn ready() -> Result<(Server, Client, ConnectorConfig)> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     Ok((server, client, config))
 }
 
@@ -126,7 +126,7 @@ async fn a_partitioned_table_may_be_published_by_its_root_or_its_partitions() ->
     client.batch_execute("drop table outbox").await?;
     assert_says(&config, Check::Tables, Verdict::Failed, "does not exist").await;
     let setup = Setup { partitions: Some(setup::Interval::Day), ..Setup::default() };
-    setup::apply(&config.postgres, &config.source(), &setup).await?;
+    crate::set_up(&config, &setup).await?;
     assert_says(&config, Check::Tables, Verdict::Passed, "").await;
     client.batch_execute("alter publication pillion_outbox set (publish_via_partition_root = false)").await?;
     assert_says(&config, Check::Tables, Verdict::Passed, "public.outbox published").await;

@@ -1,10 +1,10 @@
 //! What the doctor finds about the server itself, and about a slot that will not last.
 
 use anyhow::Result;
+use pillion_cdc::ConnectorConfig;
 use pillion_cdc::admin::doctor::Verdict;
 use pillion_cdc::preflight::Check;
 use pillion_cdc::setup::Setup;
-use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -20,7 +20,7 @@ async fn ready(settings: &[&str]) -> Result<(Server, Client, ConnectorConfig)> {
 async fn set_up(server: Server) -> Result<(Server, Client, ConnectorConfig)> {
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     Ok((server, client, config))
 }
 

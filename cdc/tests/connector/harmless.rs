@@ -110,11 +110,11 @@ async fn without_a_superuser_init_creates_the_slot_and_uses_rds_replication_or_s
         .await?;
     let config = as_role(&server, "master")?;
     let setup = |role: &str| Setup { role: Some(role.to_owned()), ..Setup::default() };
-    let error = setup::apply(&config.postgres, &config.source(), &setup("first")).await.unwrap_err();
+    let error = crate::set_up(&config, &setup("first")).await.unwrap_err();
     assert!(format!("{error:?}").contains("As a superuser"), "{error:?}");
     confirmed_flush(&client).await?;
     client.batch_execute("create role rds_replication").await?;
-    setup::apply(&config.postgres, &config.source(), &setup("second")).await?;
+    crate::set_up(&config, &setup("second")).await?;
     until_true(&client, "select pg_has_role('second', 'rds_replication', 'member')").await
 }
 
@@ -132,8 +132,8 @@ async fn names_stay_names() -> Result<()> {
     (config.tables, config.publication) = (vec![name.parse()?], format!("{name}\\"));
     let role = format!("{}\\", if is_lenient { name.to_owned() } else { name.replace('\n', " ") });
     let setup = Setup { role: Some(role), partitions: Some(Interval::Day), ..Setup::default() };
-    setup::apply(&config.postgres, &config.source(), &setup).await?;
-    setup::apply_inbox(&config.postgres, &format!("inbox {name}").parse()?).await?;
+    crate::set_up(&config, &setup).await?;
+    setup::apply(&config.postgres, &setup::inbox_steps(&format!("inbox {name}").parse()?)).await?;
     insert(&client, &format!("\"{name}\""), 1).await?;
     publish_up_to(config, &Recorder::default(), 1).await?;
     until_true(&client, "select to_regnamespace('made') is null").await

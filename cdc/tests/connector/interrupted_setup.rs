@@ -10,7 +10,7 @@ use crate::{config, id, ids, insert, start};
 #[tokio::test]
 async fn a_server_killed_behind_any_statement_of_the_setup_leaves_what_a_connector_can_begin_with() -> Result<()> {
     let mut server = Server::start().await?;
-    let statements = setup::init_statements(&config(&server).source(), &setup::Setup::default());
+    let statements = crate::printed_statements(&config(&server), &setup::Setup::default())?;
     for done in 0..=statements.len() {
         let client = server.connect().await?;
         for statement in &statements[..done] {
@@ -42,8 +42,7 @@ async fn a_server_killed_behind_any_statement_of_the_setup_leaves_what_a_connect
 async fn the_statements_of_the_slot_make_none_in_two_sessions_or_with_somebody_elses_between() -> Result<()> {
     // From PostgreSQL 17 the first statement creates the slot.
     let server = Server::start_version(15, &[]).await?;
-    let source = config(&server).source();
-    let statements = setup::init_statements(&source, &setup::Setup::default());
+    let statements = crate::printed_statements(&config(&server), &setup::Setup::default())?;
     let (first, second) = (server.connect().await?, server.connect().await?);
     let (begin, make) = (&statements[statements.len() - 2], &statements[statements.len() - 1]);
     for statement in &statements[..statements.len() - 1] {

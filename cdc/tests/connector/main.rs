@@ -42,6 +42,7 @@ mod tls;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use pillion_cdc::setup::{Object, Setup, apply, inspect, outbox_steps, outbox_steps_in_database};
 use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, Lsn, StaleState, Status};
 use pillion_test_postgres::Server;
 use recorder::Recorder;
@@ -125,7 +126,33 @@ async fn until_true(client: &Client, query: &str) -> Result<()> {
 
 /// Creates tables, publication and slot.
 async fn init(config: &ConnectorConfig) -> Result<()> {
-    Ok(pillion_cdc::setup::apply(&config.postgres, &config.source(), &Default::default()).await?)
+    set_up(config, &Setup::default()).await
+}
+
+/// Applies every step of an outbox, including a slot that the connector would create together with its snapshot.
+async fn set_up(config: &ConnectorConfig, choices: &Setup) -> Result<()> {
+    let mut config = config.clone();
+    config.source_options = pillion_cdc::SourceOptions::default();
+    Ok(apply(&config.postgres, &outbox_steps_in_database(&config, choices).await?).await?)
+}
+
+/// Applies the steps of a table connector, and returns the reasons why it is refused instead.
+async fn set_up_capture(config: &ConnectorConfig, choices: &Setup) -> Result<Vec<String>> {
+    let found = inspect(config, choices).await?;
+    apply(&config.postgres, &found.steps).await?;
+    Ok(found.refusals)
+}
+
+/// The statements that a setup prints for an outbox.
+fn printed_statements(config: &ConnectorConfig, choices: &Setup) -> Result<Vec<String>> {
+    Ok(outbox_steps(config, choices)?.into_iter().flat_map(|step| step.statements).collect())
+}
+
+/// Creates only the table of scheduled events.
+async fn create_schedule(config: &ConnectorConfig) -> Result<()> {
+    let mut steps = outbox_steps_in_database(config, &Setup::default()).await?;
+    steps.retain(|step| matches!(step.object, Object::Schedule(_)));
+    Ok(apply(&config.postgres, &steps).await?)
 }
 
 /// The columns that the router needs, for CREATE TABLE.

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use pillion_cdc::admin::dead_letter;
 use pillion_cdc::admin::dead_letter::{DeadLetter, WriteBackError};
 use pillion_cdc::setup::Setup;
-use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, OnError, SourceMode, setup};
+use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, OnError, SourceMode};
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
@@ -16,7 +16,7 @@ use crate::{config, halt, id, ids, insert, publish_up_to, start, until};
 async fn prepared() -> Result<Server> {
     let server = Server::start().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     Ok(server)
 }
 
@@ -152,7 +152,7 @@ async fn a_slot_that_was_set_back_is_no_other_history_whatever_the_ids_type_or_t
     let both = || -> Result<_> {
         Ok(ConnectorConfig { tables: vec!["outbox".parse()?, "second".parse()?], ..config(&server) })
     };
-    setup::apply(&both()?.postgres, &both()?.source(), &Setup::default()).await?;
+    crate::set_up(&both()?, &Setup::default()).await?;
     client
         .batch_execute(
             "select pg_copy_logical_replication_slot('pillion', name) from unnest('{same, fewer}'::name[]) name",

@@ -1,10 +1,10 @@
 //! What a role may not do, found by the doctor beforehand, each with its fix.
 
 use anyhow::Result;
+use pillion_cdc::SnapshotMode;
 use pillion_cdc::admin::doctor::Verdict;
 use pillion_cdc::preflight::Check;
 use pillion_cdc::setup::Setup;
-use pillion_cdc::{SnapshotMode, setup};
 use pillion_test_postgres::Server;
 
 use crate::config;
@@ -15,7 +15,7 @@ async fn a_role_that_may_not_connect_or_read_what_a_snapshot_reads_is_told_what_
     let server = Server::start().await?;
     let client = server.connect().await?;
     let mut config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     client.batch_execute("create role reader login replication").await?;
     config.postgres = server.url().replace("postgres@", "reader@").parse()?;
     // Rows that come from the stream need no such right, and those of a slot that is there are read already.

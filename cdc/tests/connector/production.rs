@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use pillion_cdc::setup::Setup;
-use pillion_cdc::{Connector, ConnectorConfig, setup};
+use pillion_cdc::{Connector, ConnectorConfig};
 use pillion_test_postgres::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,7 +34,7 @@ async fn a_publication_dropped_while_running_is_named_and_so_is_the_way_over_the
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
     client.batch_execute("drop publication pillion_outbox").await?;
@@ -47,7 +47,7 @@ async fn a_publication_dropped_while_running_is_named_and_so_is_the_way_over_the
     }
     // Made again, it is not there yet at the row the slot stands before. What was recorded with it is gone too.
     let config = ConnectorConfig { adopt_slot: true, ..config };
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     let running = start(config, &Recorder::default());
     assert_ends_with(running, &["drop the slot", "pillion outbox republish"]).await
 }
@@ -57,7 +57,7 @@ async fn a_table_taken_out_of_the_publication_while_running_is_not_passed_over()
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     let running = start(config, &Recorder::default());
     running.until_streaming().await;
     client.batch_execute("alter publication pillion_outbox drop table outbox").await?;
@@ -69,7 +69,7 @@ async fn a_slot_lost_under_a_connector_that_is_behind_ends_it_with_the_way_on() 
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     let recorder = Recorder::default();
     let running = start(config, &recorder);
     running.until_streaming().await;
@@ -85,7 +85,7 @@ async fn a_slot_dropped_while_the_connector_was_away_is_missed_by_name() -> Resu
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = set_up_by_hand(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     let recorder = Recorder::default();
     let running = start(config.clone(), &recorder);
     running.until_streaming().await;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use pillion_cdc::ConnectorConfig;
 use pillion_cdc::admin::coverage::PruneError;
 use pillion_cdc::admin::prune::{PruneOptions, Pruned};
 use pillion_cdc::admin::{health, prune};
 use pillion_cdc::setup::{Interval, Setup};
-use pillion_cdc::{ConnectorConfig, setup};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -97,7 +97,7 @@ async fn old_partitions_are_dropped_whole_and_the_coming_ones_made() -> Result<(
     let client = server.connect().await?;
     let config = config(&server);
     let setup = Setup { partitions: Some(Interval::Day), ..Setup::default() };
-    setup::apply(&config.postgres, &config.source(), &setup).await?;
+    crate::set_up(&config, &setup).await?;
     let days = |ago: i32, name: &str| {
         format!(
             "do $$ begin execute format('create table {name} partition of outbox for values from (%L) to (%L)',
@@ -141,7 +141,7 @@ async fn a_table_without_times_goes_by_its_commits_where_they_are_kept() -> Resu
     let mut server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     client.batch_execute("alter table outbox drop column created_at").await?;
     let dry = PruneOptions { dry_run: true, older_than: Duration::ZERO, ..options() };
     let error = prune::prune(&config, &dry).await.unwrap_err();
@@ -167,7 +167,7 @@ async fn the_role_that_init_makes_may_prune() -> Result<()> {
     let mut config = config(&server);
     config.auto_init = false;
     let setup = Setup { role: Some("relay".to_owned()), partitions: Some(Interval::Day), ..Setup::default() };
-    setup::apply(&config.postgres, &config.source(), &setup).await?;
+    crate::set_up(&config, &setup).await?;
     config.postgres = server.url().replace("postgres@", "relay@").parse()?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
@@ -184,7 +184,7 @@ async fn without_a_slot_nothing_is_known_to_be_published() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     client.batch_execute("select pg_drop_replication_slot('pillion')").await?;
     let error = prune::prune(&config, &options()).await.unwrap_err();
     assert!(matches!(error, PruneError::NoSlot(_)), "{error}");

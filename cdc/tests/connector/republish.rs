@@ -4,7 +4,7 @@ use anyhow::Result;
 use pillion_cdc::admin::republish;
 use pillion_cdc::admin::republish::{RepublishError, RepublishFrom};
 use pillion_cdc::setup::Setup;
-use pillion_cdc::{ConnectorConfig, OnError, setup};
+use pillion_cdc::{ConnectorConfig, OnError};
 use pillion_test_postgres::Server;
 use tokio_postgres::Client;
 
@@ -68,7 +68,7 @@ async fn a_time_chooses_rows_by_their_column() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     for number in 0..4 {
         insert(&client, "outbox", number).await?;
         let day =
@@ -94,7 +94,7 @@ async fn a_position_chooses_rows_by_their_commits_and_in_their_order() -> Result
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     insert(&client, "outbox", 0).await?;
     // Begun before the position and committed after it, in a subtransaction, and after one that began later.
     let mut late = server.connect().await?;
@@ -125,7 +125,7 @@ async fn a_row_no_record_can_be_made_of_stops_or_is_left_out_as_configured() -> 
     let server = Server::start().await?;
     let client = server.connect().await?;
     let mut config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     for number in 0..3 {
         insert(&client, "outbox", number).await?;
     }
@@ -144,7 +144,7 @@ async fn an_event_is_a_moment_for_every_table_and_a_transaction_keeps_its_order(
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = ConnectorConfig { tables: vec!["outbox".parse()?, "second".parse()?], ..config(&server) };
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     insert(&client, "second", 0).await?;
     insert(&client, "outbox", 1).await?;
     client.batch_execute("begin").await?;
@@ -163,7 +163,7 @@ async fn a_restarted_sequence_neither_reorders_nor_omits_rows() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     for first_number in [1, 1000] {
         client.batch_execute(&format!("truncate outbox; alter table outbox alter seq restart {first_number}")).await?;
         for number in 0..2 {
@@ -183,7 +183,7 @@ async fn a_sequence_that_was_restarted_and_then_advanced_neither_reorders_nor_om
     let server = Server::start().await?;
     let client = server.connect().await?;
     let config = config(&server);
-    setup::apply(&config.postgres, &config.source(), &Setup::default()).await?;
+    crate::set_up(&config, &Setup::default()).await?;
     for (number, sequence) in [(0, 1000), (1, 1001), (2, 1), (3, 2), (4, 2000)] {
         client.batch_execute(&format!("alter table outbox alter seq restart {sequence}")).await?;
         insert(&client, "outbox", number).await?;

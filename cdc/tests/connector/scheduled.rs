@@ -6,8 +6,7 @@ use anyhow::Result;
 use pillion_cdc::admin::doctor::Verdict;
 use pillion_cdc::preflight::Check;
 use pillion_cdc::setup::Setup;
-use pillion_cdc::setup::scheduled::apply_schedule;
-use pillion_cdc::{Connector, ConnectorConfig, ScheduleStatus, Status, setup};
+use pillion_cdc::{Connector, ConnectorConfig, ScheduleStatus, Status};
 use pillion_test_postgres::{HeldPort, PgBouncer, Server};
 use tokio_postgres::Client;
 use tokio_util::sync::CancellationToken;
@@ -314,8 +313,7 @@ async fn the_role_of_init_can_release_and_a_missing_privilege_is_named() -> Resu
     let (server, recorder) = (Server::start().await?, Recorder::default());
     let (client, admin) = (server.connect().await?, config(&server));
     client.batch_execute(&format!("create table outbox ({COLUMNS}, number serial)")).await?;
-    setup::apply(&admin.postgres, &admin.source(), &Setup { role: Some("relay".into()), ..Setup::default() }).await?;
-    apply_schedule(&admin, Some("relay")).await?;
+    crate::set_up(&admin, &Setup { role: Some("relay".into()), ..Setup::default() }).await?;
     client.batch_execute(&format!("revoke select on outbox from relay; {}", due(0))).await?;
     let postgres = server.url().replace("postgres@", "relay@").parse()?;
     let running = start(ConnectorConfig { postgres, auto_init: false, ..admin }, &recorder);
@@ -341,7 +339,7 @@ async fn polling_through_pgbouncer_publishes_events_that_were_overdue_at_its_fir
     let config = ConnectorConfig { postgres: pooler.url().parse()?, ..config(&server) };
     let config = with(config, &[("source.mode", "polling"), ("poll.interval.ms", "10")]);
     client.batch_execute(&format!("create table outbox ({COLUMNS}, check (aggregateid <> '50'))")).await?;
-    apply_schedule(&config, None).await?;
+    crate::create_schedule(&config).await?;
     client.batch_execute(&schedule(1, 200, "now() + (n - 100) * interval '10 ms'")).await?;
     let running = start(config.clone(), &recorder);
     recorder.until_id(&id(200)).await;
@@ -404,7 +402,7 @@ async fn a_million_waiting_events_are_not_read_though_the_statistics_are_stale()
     let (server, recorder) = (Server::start_with(&["autovacuum=off"]).await?, Recorder::default());
     let (client, config) = (server.connect().await?, config(&server));
     client.batch_execute(&format!("create table outbox ({COLUMNS})")).await?;
-    apply_schedule(&config, None).await?;
+    crate::create_schedule(&config).await?;
     // The statistics say that every row is due. The rest only shortens the load.
     let load =
         "analyze scheduled_events; alter table scheduled_events set unlogged, drop constraint scheduled_events_pkey;

@@ -53,7 +53,7 @@ async fn each_missing_part_is_named_with_its_fix_until_nothing_is_missing() -> R
     client.batch_execute("drop table outbox").await?;
     let setup = setup::Setup { role: Some("relay".to_owned()), ..setup::Setup::default() };
     for _ in 0..2 {
-        setup::apply(&server.url().parse()?, &config.source(), &setup).await?;
+        crate::set_up(&ConnectorConfig { postgres: server.url().parse()?, ..config.clone() }, &setup).await?;
         assert_eq!(failures(&server, &config).await?, []);
     }
     Ok(())
@@ -66,7 +66,7 @@ async fn the_role_that_init_makes_is_enough_and_an_ordinary_one_is_not() -> Resu
     let mut config = config(&server);
     config.auto_init = false;
     let setup = setup::Setup { role: Some("relay".to_owned()), ..setup::Setup::default() };
-    setup::apply(&config.postgres, &config.source(), &setup).await?;
+    crate::set_up(&config, &setup).await?;
     client.batch_execute("create role ordinary login").await?;
 
     config.postgres = server.url().replace("postgres@", "ordinary@").parse()?;
@@ -203,7 +203,8 @@ async fn a_table_made_while_the_slot_is_neither_fails_the_setup_nor_leaves_an_un
     };
 
     // Its statements but for the slot's, so that those do not wait.
-    setup::apply(&server.url().parse()?, &config.source(), &setup::Setup::default()).await?;
+    crate::set_up(&ConnectorConfig { postgres: server.url().parse()?, ..config.clone() }, &setup::Setup::default())
+        .await?;
     other.batch_execute("select pg_drop_replication_slot('pillion')").await?;
     let first_number = number(&first).await?;
     let recorder = Recorder::default();

@@ -1,7 +1,6 @@
 //! An outbox table that becomes another one while the connector runs: rows are read by the name that their table had.
 
 use anyhow::Result;
-use pillion_cdc::setup;
 use pillion_cdc::setup::Setup;
 use pillion_test_postgres::Server;
 
@@ -13,9 +12,9 @@ async fn a_table_made_anew_or_swapped_under_the_connector_costs_no_row_that_was_
     let server = Server::start().await?;
     let mut client = server.connect().await?;
     let config = config(&server);
-    let statements = setup::init_statements(&config.source(), &Setup::default());
-    let (make, publish) = (&statements[0], &statements[2]);
-    assert!(make.contains("CREATE TABLE") && publish.contains("ADD TABLE"), "{statements:?}");
+    let statements = crate::printed_statements(&config, &Setup::default())?;
+    let find = |text: &str| statements.iter().find(|statement| statement.contains(text)).unwrap();
+    let (make, publish) = (find("CREATE TABLE"), find("ADD TABLE"));
     let recorder = Recorder::default();
     let running = start(config, &recorder);
     running.until_streaming().await;

@@ -97,6 +97,9 @@ codes! {
     CONTEXT_UNREADABLE = "context-unreadable", Warning, "trace contexts cannot be read",
         "In the last hour, an event was published without its trace context, or without a part of it.",
         "Store a W3C `traceparent`: by itself, in lines of `name=value`, or in a flat JSON object.";
+    MESSAGES_IGNORED = "messages-ignored", Warning, "logical messages are not published",
+        "A session has called `pg_logical_emit_message` with the prefix `outbox`, but `message.prefix` is not set.",
+        "If your service sends its events in that way, set `message.prefix = \"outbox\"`, and send the ignored ones again. Otherwise set it to `none`.";
     KEYS_MOVED = "keys-moved", Warning, "a key's new events may have overtaken its earlier ones",
         "In the last day, keys moved to a topic's added partitions while a group had unread events, or the topic is compacted.",
         "No event is lost. If a consumer depends on each key's order, check what it handled from that time on.";
@@ -148,9 +151,9 @@ codes! {
         "Replace that worker's file with the current one. If it has deleted events that another handler needs, `pillion subscription redeliver --help` shows how to redeliver them.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Replace its worker with the one from `pillion generate worker python`, or that of your language, which gives each handler a time limit.";
-    FUNCTIONS_OUTDATED = "functions-outdated", Warning, "its SQL functions have an older revision",
-        "An earlier release installed the subscription's functions. They keep working.",
-        "As their owner or an administrator, run `pillion setup NAME --apply` in a project, and otherwise `pillion subscription init NAME --apply`. Omit `--apply` to print a migration.";
+    NOTES_MISSING = "notes-missing", Warning, "it cannot store notes in its database",
+        "Pillion's login can neither use nor create the table of notes. Without it, a recovery cannot recognize a stale copy of the broker, and a restore may overlook events that have no row.",
+        "Run the setup with the database URL of the tables' owner or an administrator.";
     OUTBOX_SHARED = "outbox-shared", Warning, "its events are published twice",
         "Two connectors publish the same outbox into the same topics. Subscriptions skip the repeats, but Kafka consumers receive them.",
         "Remove one of the connectors, or give each service its own schema, as in docs/services.md.";
@@ -167,10 +170,10 @@ codes! {
         "Get the connector streaming, end long transactions, or raise the limit. For a backup's copy, run `pillion backup now`.";
     SLOT_ABANDONED = "slot-abandoned", Warning, "nothing uses it",
         "A slot named `pillion` or `pillion_*` belongs to no configured connector, and has been idle for three minutes. A slot copy that backups no longer renew is reported too.",
-        "If the slot belongs to a stopped connector or an unfinished restore, start that connector or finish the restore. Otherwise run `pillion remove connector CONNECTOR` with an administrator's database URL.";
+        "If the slot belongs to a stopped connector or an unfinished restore, start that connector or finish the restore. Otherwise run `pillion remove connector CONNECTOR`.";
     SUBSCRIPTION_MISSING = "subscription-missing", Warning, "nothing fills it",
         "A table of received events is not configured, and has had no subscription for three minutes.",
-        "If the service still needs events, add its section again or start its process. Otherwise run `pillion remove subscription SUBSCRIPTION` with an administrator's database URL.";
+        "If the service still needs events, add its section again or start its process. Otherwise run `pillion remove subscription SUBSCRIPTION`.";
     TIMERS_UNCONFIGURED = "timers-unconfigured", Critical, "nothing releases its events",
         "A table of scheduled events is not configured. It is critical once an event for a configured outbox is three minutes late.",
         "Run a connector of that outbox with `schedule.table` set to it. If the table is only an archive, remove its comment with `COMMENT ON TABLE … IS NULL`.";

@@ -30,6 +30,7 @@ pub(super) struct Facts {
     pub(super) failure: Option<String>,
     pub(super) paused_since_ms: Option<i64>,
     pub(super) prune_error: Option<String>,
+    pub(super) ignored_messages: u64,
     pub(super) contexts: UnreadableContexts,
     pub(super) moved_keys: Vec<MovedKeys>,
     pub(super) gap: Option<Gap>,
@@ -48,6 +49,7 @@ pub(super) fn check(
         failure: status.pause().map(|pause| pause.reason),
         paused_since_ms: status.suspended_since_ms(),
         prune_error: status.prune_error(),
+        ignored_messages: status.ignored_messages(),
         contexts: status.unreadable_contexts(),
         moved_keys: status.moved_keys(),
         gap: status.accepted_gap(),
@@ -112,6 +114,10 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
     if *count > 0 && now_ms - last_time_ms < CONTEXT_TIME_MS {
         let detail = format!("{count} since the process started, last in {last_reason}");
         problems.push(codes::CONTEXT_UNREADABLE.of(subject, detail));
+    }
+    if facts.ignored_messages > 0 {
+        problems
+            .push(codes::MESSAGES_IGNORED.of(subject, format!("{} since the process started", facts.ignored_messages)));
     }
     for MovedKeys { topic, time_ms, detail } in &facts.moved_keys {
         if now_ms - time_ms < MOVED_KEYS_TIME_MS {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use pillion_cdc::backup::{is_copy_of, is_streaming, uses_slot};
 use pillion_cdc::inventory::{Inventory, Slot, Table, inspect, inspect_selected, merged, outbox_of_both};
+use pillion_cdc::setup::{notes_table, setup_advice};
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
@@ -76,6 +77,7 @@ impl DatabaseUsers<'_> {
             problems.extend(database.slots.iter().filter_map(|slot| self.abandoned(database, slot)));
             problems.extend(database.tables.iter().filter_map(|table| self.unserved(database, table)));
             problems.extend(self.exposed(database));
+            problems.extend(self.without_notes(database));
             problems.extend(self.published_twice(database));
         }
         for database in self.unconfigured(databases) {
@@ -104,6 +106,21 @@ impl DatabaseUsers<'_> {
             }
         }
         found.into_values().collect()
+    }
+
+    /// A problem for each outbox connector with a slot whose login cannot store notes.
+    fn without_notes(&self, database: &Inventory) -> Vec<Problem> {
+        let needs_notes = |config: &ConnectorConfig| uses_slot(config) && !config.capture.is_enabled();
+        let connectors = self.connectors.iter().filter(|(_, config)| needs_notes(config));
+        // Another login of the same database may have other privileges.
+        let inspected = connectors.filter(|(_, config)| database.urls.first() == Some(&config.postgres.to_string()));
+        let problems = inspected.filter_map(|(name, config)| {
+            let notes = notes_table(config);
+            let detail = format!("role {} cannot write to {notes}", config.postgres.user());
+            let problem = super::codes::NOTES_MISSING.of(&Subject::named("connector", name), detail);
+            database.schemas_without_notes.contains(&notes.schema).then(|| problem.with_fix(setup_advice(config) + "."))
+        });
+        problems.collect()
     }
 
     /// A problem for each connector that repeats the events of an earlier one. Their URLs may differ.

@@ -100,8 +100,8 @@ fn of_subscription(problem: Problem, name: &str, is_running: bool, watched: &Wat
         .connectors()
         .iter()
         .any(|it| [name, "default"].contains(&&*it.name) || it.config.slot == format!("pillion_{name}"));
-    let fix = "Start the process that runs this subscription. If you have removed it, run `pillion remove PART SERVICE` with an \
-               administrator's database URL.";
+    let fix =
+        "Start the process that runs this subscription. If you have removed it, run `pillion remove PART SERVICE`.";
     problem.with_fix(fix).filled("PART", if has_connector { "subscription" } else { "service" }).filled("SERVICE", name)
 }
 

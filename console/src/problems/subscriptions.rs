@@ -162,12 +162,6 @@ pub(super) fn problems(
     let Some(queue) = &seen.queue else { return problems };
     let blocker = blocker.map(|blocker| format!("; {blocker}")).unwrap_or_default();
     let events = |count, state| format!("{count} {state} event{}{blocker}", if count == 1 { "" } else { "s" });
-    if queue.is_outdated {
-        problems.push(codes::FUNCTIONS_OUTDATED.of(
-            subject,
-            "event types may not work with them, and the subscription stops if a recovery lists undone events",
-        ));
-    }
     problems.extend(undone(subject, queue));
     if let Some(holder) = &queue.holder {
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));

@@ -46,11 +46,21 @@ pub(crate) const CONTEXT: &str =
 /// Creates a subscription's table with pillion's own SQL, and inserts two events of the key `42` and a binary one.
 pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result<()> {
     let mut sql = format!("CREATE SCHEMA IF NOT EXISTS {schema};");
-    // Only pillion uses the rest of the file.
-    let template = include_str!("../../../cdc/src/subscription/schema.sql").split("-- For pillion only").next();
-    let template =
-        template.unwrap_or_default().replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql"))
-            + include_str!("../../../cdc/src/subscription/workers.sql");
+    let functions = include_str!("../../../cdc/src/subscription/functions.sql");
+    // Only pillion uses the rest of that file.
+    let functions =
+        &functions[functions.find("{types.sql}").unwrap_or(0)..functions.find("-- For pillion only").unwrap_or(0)];
+    let template = [
+        include_str!("../../../cdc/src/subscription/migrations/001_events.sql")
+            .split_once("-- The events that are waiting for a handler.")
+            .unwrap_or_default()
+            .1,
+        include_str!("../../../cdc/src/subscription/migrations/003_event_types.sql"),
+        include_str!("../../../cdc/src/subscription/migrations/004_worker_version.sql"),
+        &functions.replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql")),
+        include_str!("../../../cdc/src/subscription/workers.sql"),
+    ]
+    .concat();
     for (index, part) in template.split(['{', '}']).enumerate() {
         sql += &match part.strip_prefix("table") {
             _ if index % 2 == 0 => part.to_owned(),

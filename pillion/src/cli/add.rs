@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand, ValueEnum};
-use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::setup::schemas::{MANAGED_SCHEMA, is_service_schema, service_schema};
 use toml::{Table, Value};
 
 use super::project::{Candidate, FILE, subfolder_advice};
@@ -145,13 +145,13 @@ impl AddService {
             let variable = own_variable(name);
             format!(
                 "  1. Create the service's role, and a database that it owns.
-  2. With the administrator's login in {variable}, run: pillion setup {name} --role relay --apply{flag}
-  3. Set {variable} for pillion, with the login of relay, and restart pillion.\n"
+  2. Set {variable} for pillion, with that role's login, and run: pillion setup {name} --apply{flag}
+  3. Restart pillion.\n"
             )
         } else {
             format!(
-                "  1. Create the role {name} for the service.
-  2. With the administrator's login, run: pillion setup {name} --role relay --worker-role {name} --apply{flag}
+                "  1. Create the role {name} for the service, and give pillion its login, as in docs/services.md.
+  2. Run: pillion setup {name} --apply{flag}
   3. Restart pillion.
 Start the service with EVENTS_SCHEMA={}.\n",
                 service_schema(name)

@@ -17,6 +17,8 @@ pub(super) struct Configured {
     pub(super) process: Process,
     pub(super) connectors: Vec<(String, ConnectorConfig)>,
     pub(super) subscriptions: Vec<SubscriptionConfig>,
+    /// The top-level `postgres.replication.url`, for a database that has left the configuration.
+    pub(super) replication_login: Option<PostgresUrl>,
 }
 
 impl Configured {
@@ -43,11 +45,13 @@ impl Configured {
         flags: &ConfigurationFlags,
         adjust: fn(&mut Layers),
     ) -> Result<(Self, Cluster)> {
-        let mut configured = Self { process: flags.process(), connectors: Vec::new(), subscriptions: Vec::new() };
         let mut layers = flags.command_layers(|layers| {
             layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
             source.add_to(layers);
         });
+        let replication_login = layers.value(config::REPLICATION_URL).and_then(|url| url.parse().ok());
+        let mut configured =
+            Self { process: flags.process(), connectors: Vec::new(), subscriptions: Vec::new(), replication_login };
         adjust(&mut layers);
         let mut configuration = match Configuration::read(layers, Parts { broker: false, connector: true }) {
             // The environment alone may be meant for something else.

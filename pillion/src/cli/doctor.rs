@@ -8,9 +8,8 @@ use clap::Args;
 use pillion_cdc::admin::doctor::{Finding, Verdict};
 use pillion_cdc::admin::{doctor, letters};
 use pillion_cdc::schedule::inspect_schedule;
-use pillion_cdc::setup::sending::missing_sending_functions;
 use pillion_cdc::subscription::SubscriptionConfig;
-use pillion_cdc::{ConnectorConfig, ReplicaSetTable, preflight};
+use pillion_cdc::{PostgresUrl, ReplicaSetTable, TableName, preflight};
 use pillion_console::TraceAdvice;
 use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_letters};
 use serde_json::{Value, json};
@@ -188,7 +187,7 @@ async fn of_connector(
         lines.extend(found.into_iter().map(Line::of));
     }
     if failed.is_empty() {
-        lines.extend(of_sending_functions(name, config).await);
+        lines.extend(of_login(&config.postgres, &config.tables).await);
     }
     if failed.is_empty()
         && let Some(problem) = of_letters(name, &letters::count(config, &[]).await.map_err(|error| error.to_string()), None, 0)
@@ -203,20 +202,16 @@ async fn of_connector(
     findings.iter().map(line).chain(lines).collect()
 }
 
-async fn of_sending_functions(name: &str, config: &ConnectorConfig) -> Option<Line> {
-    let missing = missing_sending_functions(config).await.ok().filter(|missing| !missing.is_empty())?.join(", ");
-    let fix = format!("Run `pillion setup {name} --apply` with an administrator's database URL");
-    Some(Line::new(
-        "functions",
-        Verdict::Warning,
-        format!("the current workers need {missing}, which do not exist. {fix}"),
-    ))
+async fn of_login(url: &PostgresUrl, tables: &[TableName]) -> Option<Line> {
+    let warning = doctor::excess_rights(url, tables).await.ok()??;
+    Some(Line::new("login", Verdict::Warning, warning))
 }
 
 async fn of_subscription(config: SubscriptionConfig, process: &Process, report: &Report) -> Vec<Line> {
     let problems = report.subscription(&config).into_iter().flatten().map(Line::of);
+    let login = of_login(&config.postgres, std::slice::from_ref(&config.table)).await;
     let findings = Inspection::of(config, process).await.findings().into_iter();
-    findings.map(|(check, verdict, message)| Line::new(check, verdict, message)).chain(problems).collect()
+    findings.map(|(check, verdict, message)| Line::new(check, verdict, message)).chain(login).chain(problems).collect()
 }
 
 /// The problems outside connectors and subscriptions.

@@ -9,7 +9,8 @@ use anyhow::{Context, Result};
 use clap::{Args, CommandFactory, Subcommand};
 use clap_complete::Shell;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_managed_schema, sending_statements};
+use pillion_cdc::setup::schemas::{MANAGED_SCHEMA, is_managed_schema};
+use pillion_cdc::setup::{Setup, outbox_steps, script};
 
 use super::CommandLine;
 use crate::config;
@@ -59,7 +60,8 @@ impl TestTables {
         let mut config = ConnectorConfig::new(config::NO_DATABASE.parse()?, Vec::new());
         config.set(config::TABLE_INCLUDE_LIST, &format!("{}.outbox", self.schema))?;
         config.set(config::SCHEDULE_TABLE, &format!("{}.scheduled_events", self.schema))?;
-        Ok(writeln!(std::io::stdout(), "{}", sending_statements(&config)?.join("\n\n"))?)
+        let steps = outbox_steps(&config, &Setup::default())?;
+        Ok(write!(std::io::stdout(), "{}", script(steps.iter().filter(|step| step.object.is_for_sending())))?)
     }
 }
 

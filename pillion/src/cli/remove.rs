@@ -30,8 +30,8 @@ Examples:
   pillion remove connector orders --dry-run
   pillion remove service shipping --postgres URL --yes
 
-First delete the section from the file, and restart pillion. Then run this command with an
-administrator's database URL. It shows what would be lost, and asks. It never drops a table of
+First delete the section from the file, and restart pillion. Then run this command with the
+same variables as pillion. It shows what would be lost, and asks. It never drops a table of
 the service, and the events in the topics stay. It can be repeated.")]
 pub(super) struct Arguments {
     /// The part to remove

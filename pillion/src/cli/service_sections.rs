@@ -1,6 +1,6 @@
 //! The sections that `pillion init` and `pillion add service` write into a project's file.
 
-use pillion_cdc::setup::service::{MANAGED_SCHEMA, is_service_schema, service_schema};
+use pillion_cdc::setup::schemas::{MANAGED_SCHEMA, service_schema};
 
 /// The variable of a project's only database.
 pub(super) const SHARED_VARIABLE: &str = "DATABASE_URL";
@@ -27,18 +27,13 @@ impl Service {
 
     pub(super) fn connector(&self) -> String {
         let (Self { name, schema, .. }, url) = (self, self.quoted_url());
-        // A logical message belongs to no schema, so it would be unclear which service has sent it.
-        let messages = match is_service_schema(schema) {
-            true => "message.prefix = \"none\"  # send through the outbox, and not with pg_logical_emit_message\n",
-            false => "",
-        };
         format!(
             r#"
 [connector.{name}]
 postgres.url = {url}
 table.include.list = "{schema}.outbox"
 schedule.table = "{schema}.scheduled_events"
-{messages}"#
+"#
         )
     }
 

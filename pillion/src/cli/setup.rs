@@ -9,13 +9,14 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use pillion_cdc::PostgresUrl;
 use pillion_cdc::backup::uses_slot;
+use pillion_cdc::setup::Setup;
 use pillion_console::problems::DatabaseUsers;
 use serde_json::{Value, json};
 
-use self::database::{Database, OWNER_ROLE, Roles, UNSET_HOST};
+use self::database::{Database, OWNER_ROLE, UNSET_HOST};
 use super::flags::ConfigurationFlags;
-use super::outbox::init::{CHECK_SLOT, Part, select};
 use super::process::{self, Kind};
+use super::setup_target::{Part, script};
 use super::text::escaped;
 use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
 
@@ -23,12 +24,13 @@ use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion setup --role relay --apply      tables, publications, slots and grants
+  pillion setup --apply                   tables, publications and slots
   pillion setup orders --only migration   SQL for a migration; needs no database
-  pillion setup orders --worker-role orders_app --apply
+  pillion setup --role relay --apply      as an administrator, for a single login
 
-Run it with an administrator's database URLs, and pillion with those of --role. It keeps what
-exists, so run it again after you edit the file or upgrade pillion.")]
+Run it with the same variables as pillion: each service's own login in its database's URL, and the
+replication login in PILLION_POSTGRES_REPLICATION_URL. It keeps what exists, so run it again after
+you edit the file.")]
 pub(super) struct Arguments {
     /// Set up only these services, connectors or subscriptions
     #[arg(value_name = "NAME")]
@@ -39,6 +41,9 @@ pub(super) struct Arguments {
     /// Grant this existing role what a service needs to send, schedule and handle events
     #[arg(long, value_name = "NAME", default_value = OWNER_ROLE)]
     worker_role: String,
+    /// Give pillion's tables and functions to this existing role, instead of the database's owner
+    #[arg(long, value_name = "NAME")]
+    owner: Option<String>,
     /// Print only one part of the SQL
     #[arg(long, value_name = "PART", conflicts_with = "apply")]
     only: Option<Part>,
@@ -61,12 +66,13 @@ impl Arguments {
     async fn set_up(&self, all: &[Database], may_copy_slots: bool) -> Result<()> {
         let chosen = self.chosen(all)?;
         let databases = Vec::from_iter(&chosen);
-        let roles = Roles { pillion: self.role.as_deref(), worker: &self.worker_role };
+        let (role, owner) = (self.role.clone(), self.owner.clone());
+        let setup = Setup { role, owner, worker_role: Some(self.worker_role.clone()), partitions: None };
         let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
-            capacity::warn_of_shortages(&databases, all, may_copy_slots, roles.pillion).await;
+            capacity::warn_of_shortages(&databases, all, may_copy_slots, self.role.as_deref()).await;
             for database in &databases {
-                database.check(roles).await.with_context(|| database.title())?;
+                database.check(&setup).await.with_context(|| database.title())?;
             }
         } else if databases.len() > 1 && !self.json && !stdout.is_terminal() {
             let names = Vec::from_iter(databases.iter().map(|it| it.title())).join(", ");
@@ -74,19 +80,22 @@ impl Arguments {
         }
         // A database with a slot is set up first, so that the role is created with the right to replicate.
         let mut in_setup_order = Vec::from_iter(databases.iter().zip(&mut documents));
-        in_setup_order.sort_by_key(|(database, _)| !database.connectors.iter().any(uses_slot));
+        in_setup_order.sort_by_key(|(database, _)| !database.target.connectors.iter().any(uses_slot));
         for (database, document) in in_setup_order {
             let title = database.title();
-            let sql = select(self.only, database.statements(roles).await.context(title.clone())?).join("\n\n") + "\n";
-            let mut text = format!("-- Pillion's setup of the database of {title}.\n\n{sql}");
-            if self.apply {
-                let lines = database.apply(roles).await.map_err(|error| {
+            let (sql, text) = if self.apply {
+                let applied = database.apply(&setup).await.map_err(|error| {
                     anyhow!("{title}: {error:#}\nThe setup stopped there. Fix the above and run this command again.")
                 })?;
-                let state = if lines.iter().any(|line| line == CHECK_SLOT) { "set up" } else { "ready" };
-                text = format!("{title}: {} is {state}\n", escaped(&database.url.to_string()));
-                text.extend(lines.iter().map(|line| format!("  {}\n", escaped(line))));
-            }
+                let state = if applied.has_foreign_slot { "set up" } else { "ready" };
+                let mut text = format!("{title}: {} is {state}\n", escaped(&database.target.url.to_string()));
+                text.extend(applied.lines.iter().map(|line| format!("  {}\n", escaped(line))));
+                (script(&applied.steps, None), text)
+            } else {
+                let sql = script(&database.printed_steps(&setup).await.context(title.clone())?, self.only);
+                let text = format!("-- Pillion's setup of the database of {title}.\n\n{sql}");
+                (sql, text)
+            };
             *document = json!({ "names": database.names, "sql": sql, "applied": self.apply });
             if !self.json {
                 write!(stdout, "{text}")?;
@@ -107,8 +116,8 @@ impl Arguments {
         }
         for services in all.iter().map(Database::sharing_services) {
             ensure!(
-                services.len() < 2 || self.worker_role == OWNER_ROLE,
-                "--worker-role would give one role the tables of {}, which share a database. Name the service that \
+                services.len() < 2 || self.worker_role == OWNER_ROLE && self.owner.is_none(),
+                "--worker-role or --owner would give one role the tables of {}, which share a database. Name the service that \
                  uses the role, or all of them",
                 Vec::from_iter(services).join(" and ")
             );
@@ -138,17 +147,13 @@ impl Arguments {
             if let Some(name) = connector.section {
                 database.connector_names.insert(connector.config.slot.clone(), name);
             }
-            database.connectors.push(connector.config);
-        }
-        for database in &mut all {
-            // As among the databases, the role must be created for a connector that uses a slot.
-            database.connectors.sort_by_key(|config| !uses_slot(config));
+            database.target.connectors.push(connector.config);
         }
         for config in configuration.subscriptions.into_iter().map(|it| it.config) {
-            Database::among(&mut all, &config.postgres, &config.name).subscriptions.push(config);
+            Database::among(&mut all, &config.postgres, &config.name).target.subscriptions.push(config);
         }
         if let Some(url) = arbiter {
-            Database::among(&mut all, &url.context(CLUSTER_POSTGRES)?, "cluster").is_arbiter = true;
+            Database::among(&mut all, &url.context(CLUSTER_POSTGRES)?, "cluster").target.is_arbiter = true;
         }
         let known = Vec::from_iter(all.iter().flat_map(|database| database.names.clone()));
         ensure!(self.names.iter().all(|it| known.contains(it)), "unknown name; the file has {}", known.join(", "));
@@ -157,7 +162,8 @@ impl Arguments {
 }
 
 async fn warn_of_shared_outboxes(all: &[Database]) -> std::io::Result<()> {
-    let named = all.iter().filter(|database| database.url.host() != UNSET_HOST).flat_map(Database::named_connectors);
+    let named =
+        all.iter().filter(|database| database.target.url.host() != UNSET_HOST).flat_map(Database::named_connectors);
     let users = DatabaseUsers { connectors: named.collect(), ..DatabaseUsers::default() };
     for problem in users.shared_outboxes().await {
         writeln!(std::io::stderr(), "warning: {} [{}]", escaped(&problem.message()), problem.code)?;

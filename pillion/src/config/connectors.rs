@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use pillion_cdc::backup::uses_slot;
 use pillion_cdc::{ConfigError, ConnectorConfig, PostgresUrl, SnapshotMode, Status};
 
 use super::keys::{self, Part};
@@ -81,7 +82,8 @@ pub(super) fn read(
     let url = if is_inherited_only { NO_DATABASE.parse().ok() } else { postgres_url(plain, problems) };
     let (mut connectors, mut inherited_problems) = (Vec::new(), Vec::new());
     if let Some(url) = url {
-        let (config, unset) = typed(url, &own_plain_keys(plain, named));
+        let (mut config, unset) = typed(url, &own_plain_keys(plain, named));
+        problems.extend(add_replication_login(&mut config, plain).err());
         problems.extend(unset.into_iter().map(|(_, problem)| problem));
         let mut errors = config.validate().err().unwrap_or_default();
         if is_template && config.capture.is_enabled() {
@@ -100,7 +102,8 @@ pub(super) fn read(
         let mut found = Vec::new();
         if let Some(url) = postgres_url(&settings, &mut found) {
             // What is wrong with the plain keys has been said.
-            let (config, unset) = typed(url, &settings);
+            let (mut config, unset) = typed(url, &settings);
+            found.extend(add_replication_login(&mut config, &settings).err());
             let is_new =
                 |key: &str| own.contains_key(key) || named::is_for_other_kind(key, named::captures_tables(plain));
             found.extend(unset.into_iter().filter(|(key, _)| is_new(key)).map(|(_, problem)| problem));
@@ -153,7 +156,10 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
     let mut config = ConnectorConfig::new(url, vec![keys::DEFAULT_BOOTSTRAP.to_owned()]);
     let mut problems = Vec::new();
     for (&key, setting) in settings {
-        if is_address(key) || keys::find(key).is_none_or(|(_, part)| part != Part::Connector) {
+        if is_address(key)
+            || key == keys::REPLICATION_URL
+            || keys::find(key).is_none_or(|(_, part)| part != Part::Connector)
+        {
             continue;
         }
         let outcome = match key {
@@ -171,6 +177,23 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
         config.source_options.snapshot = SnapshotMode::Never;
     }
     (config, problems)
+}
+
+/// Gives a connector that uses a slot the login of `postgres.replication.url`, if that is set.
+fn add_replication_login(config: &mut ConnectorConfig, settings: &Settings) -> Result<(), String> {
+    let key = keys::REPLICATION_URL;
+    let Some(setting) = settings.get(key).filter(|setting| !setting.value.trim().is_empty()) else { return Ok(()) };
+    if !uses_slot(config) || NO_DATABASE.parse().is_ok_and(|url: PostgresUrl| url == config.postgres) {
+        return Ok(());
+    }
+    let login = setting.value.trim().parse().map_err(|error| format!("{key} ({}): {error}", setting.origin))?;
+    config.postgres.set_replication_login(login).map_err(|reason| {
+        format!(
+            "{key} ({}): {reason}. Write the server in the same way in both URLs. A connector on another server needs \
+             its own {key}, which is empty if it has only one login",
+            setting.origin
+        )
+    })
 }
 
 fn invalid(config: &ConnectorConfig) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Every key with the value in force, for `pillion config`.
 
 use pillion_cdc::subscription::subscription_settings;
-use pillion_cdc::{ConnectorConfig, SnapshotMode};
+use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode};
 
 use super::connectors::{Connector, NO_DATABASE};
 use super::layers::{Layers, Origin, Said, Setting};
@@ -106,6 +106,10 @@ fn shown(key: &str, setting: Option<&Setting>, connector: Option<&ConnectorConfi
     let setting = setting?;
     match key {
         keys::POSTGRES_URL => connector.map(|connector| masked(&connector.postgres.to_string())),
+        keys::REPLICATION_URL if setting.value.is_empty() => None,
+        keys::REPLICATION_URL => {
+            Some(setting.value.parse().map_or(HIDDEN.to_owned(), |url: PostgresUrl| url.to_string()))
+        }
         key if keys::is_secret(key) => Some(HIDDEN.to_owned()),
         _ => Some(masked(&setting.value)),
     }

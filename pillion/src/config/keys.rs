@@ -54,6 +54,8 @@ pub(crate) const LISTENERS: &str = "listeners";
 pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 /// The database of the outbox, as `postgresql://user:password@host:port/database`.
 pub(crate) const POSTGRES_URL: &str = "postgres.url";
+/// The login that streams the WAL.
+pub(crate) const REPLICATION_URL: &str = "postgres.replication.url";
 /// The database that decides which member of a replica set leads.
 pub(crate) const CLUSTER_POSTGRES: &str = "cluster.postgres";
 /// The destination of backups.

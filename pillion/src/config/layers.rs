@@ -392,7 +392,7 @@ fn set_flag(key: &str, has_value: bool) -> String {
 
 /// Whether no message repeats the value of this key. Masking its parts would only alter examples in messages.
 fn is_never_quoted(key: &str) -> bool {
-    key == keys::POSTGRES_URL || keys::is_secret(key)
+    key == keys::POSTGRES_URL || key == keys::REPLICATION_URL || keys::is_secret(key)
 }
 
 /// A known key without its section.

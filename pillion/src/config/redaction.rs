@@ -14,7 +14,9 @@ const EDITS_MAX: usize = 2;
 
 /// Only the credentials in a PostgreSQL URL are masked, because the rest helps to find a mistake.
 static MASKER: LazyLock<Masker> = LazyLock::new(|| {
-    let keys = keys::all().iter().filter(|key| ![keys::POSTGRES_URL, keys::CLUSTER_POSTGRES].contains(&key.name));
+    let keys = keys::all()
+        .iter()
+        .filter(|key| ![keys::POSTGRES_URL, keys::REPLICATION_URL, keys::CLUSTER_POSTGRES].contains(&key.name));
     Masker::new(keys.map(|key| key.description))
 });
 

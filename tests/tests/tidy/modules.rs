@@ -150,7 +150,6 @@ const ORDERS: &[Order] = &[
         modules: &[
             "service_start",
             "removal",
-            "ownership",
             "inventory",
             "subscription",
             "admin",
@@ -183,7 +182,6 @@ const ORDERS: &[Order] = &[
         modules: &[
             "destinations",
             "capacity",
-            "grants",
             "skipped_rows",
             "offline",
             "lookup",

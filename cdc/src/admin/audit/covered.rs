@@ -89,7 +89,7 @@ async fn peek(context: Context<'_>, needed: Lsn) -> Result<Option<String>, Prune
              'proto_version', '1', 'publication_names', {})",
         literal(&identifier(&context.config.publication))
     );
-    Ok(match ask(client, &query).await?.first().map(|row| (row.get(0), row.get(1))) {
+    Ok(match context.control.slots().await?.query(&query).await?.first().map(|row| (row.get(0), row.get(1))) {
         Some((Some("t"), None)) => Some("true".to_owned()),
         Some((Some("t"), Some(oldest))) => oldest.parse().ok().map(coverage::precedes),
         _ => None,

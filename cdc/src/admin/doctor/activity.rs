@@ -11,7 +11,7 @@ use crate::config::{ConnectorConfig, OnError, SourceMode};
 use crate::connector::{ConnectorError, RowPosition};
 use crate::postgres::pgoutput::{Message, decode};
 use crate::postgres::profile::STATUS;
-use crate::postgres::quoting::identifier;
+use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, Lsn};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,18 +45,27 @@ pub async fn activity(config: &ConnectorConfig) -> Result<Activity, ControlError
     {
         return Ok(Activity::Foreign(holder));
     }
+    // Only the role of a session can see its details.
+    let Ok(sessions) = control.slots().await else {
+        return Ok(if reader(client, config).await?.is_some() { Activity::Connected } else { Activity::Absent });
+    };
+    let slot = literal(&config.slot);
     // Each retry of a failed connector holds the slot for a moment.
-    let is_new = "select from pg_replication_slots join pg_stat_activity on pid = active_pid
-        where slot_name = $1 and backend_start > now() - interval '2 seconds'";
+    let is_new = format!(
+        "select from pg_replication_slots join pg_stat_activity on pid = active_pid
+        where slot_name = {slot} and backend_start > now() - interval '2 seconds'"
+    );
     for _ in 0..20 {
-        if client.query_opt(is_new, &[&config.slot]).await?.is_none() {
+        if sessions.query(&is_new).await?.is_empty() {
             break;
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
     // The reply's time is from the connector's clock, so only a change of it counts.
-    let reply = "select concat(reply_time) from pg_replication_slots join pg_stat_replication on pid = active_pid
-        where slot_name = $1 and state is not null";
+    let reply = format!(
+        "select concat(reply_time) from pg_replication_slots join pg_stat_replication on pid = active_pid
+        where slot_name = {slot} and state is not null"
+    );
     let mut first: Option<String> = None;
     for _ in 0..SILENT_CHECKS_MAX {
         if reader(client, config).await?.is_none() {
@@ -64,8 +73,7 @@ pub async fn activity(config: &ConnectorConfig) -> Result<Activity, ControlError
         } else if config.source_options.mode == SourceMode::Polling {
             return Ok(Activity::Responsive);
         }
-        let Some(row) = client.query_opt(reply, &[&config.slot]).await? else { return Ok(Activity::Connected) };
-        let latest: String = row.try_get(0)?;
+        let Some(latest) = sessions.value(&reply).await? else { return Ok(Activity::Connected) };
         if *first.get_or_insert_with(|| latest.clone()) != latest {
             return Ok(Activity::Responsive);
         }
@@ -84,15 +92,19 @@ pub async fn blocking_row(config: &ConnectorConfig) -> Option<ConnectorError> {
     let client = control.client();
     let catalog = Catalog::of(client, &config.tables, &config.publication).await.ok()?;
     let router = config.new_router().ok()?;
-    client.batch_execute(&format!("begin; {STATUS}")).await.ok()?;
     // A change counts as at least 1 KiB, so at most 8 MiB and 8,192 of them are read.
-    let query = "select data from (select data, sum(greatest(length(data), 1024)) over (rows unbounded preceding) as bytes
-            from pg_logical_slot_peek_binary_changes($1::name, null, 1000, 'proto_version', '1', 'publication_names', $2)) changes
-        where bytes <= 8388608 and current_setting('server_encoding') = 'UTF8'";
-    let changes = client.query(query, &[&config.slot, &identifier(&config.publication)]).await.ok()?;
+    let query = format!(
+        "{STATUS} select encode(data, 'hex') from (
+            select data, sum(greatest(length(data), 1024)) over (rows unbounded preceding) as bytes
+            from pg_logical_slot_peek_binary_changes({}, null, 1000, 'proto_version', '1', 'publication_names', {})) changes
+        where bytes <= 8388608 and current_setting('server_encoding') = 'UTF8'",
+        literal(&config.slot),
+        literal(&identifier(&config.publication))
+    );
+    let changes = control.slots().await.ok()?.query(&query).await.ok()?;
     let (mut tables, mut commit_lsn, mut ordinal) = (HashMap::new(), Lsn::ZERO, 0);
     for change in changes {
-        match decode(Bytes::copy_from_slice(change.try_get(0).ok()?)).ok()? {
+        match decode(Bytes::from(hex::decode(change.get(0)?).ok()?)).ok()? {
             Message::Begin { commit_lsn: lsn, .. } => (commit_lsn, ordinal) = (lsn, 0),
             Message::Relation(relation) => {
                 if let Some(member) = catalog.members().find(|member| member.oid == relation.id) {

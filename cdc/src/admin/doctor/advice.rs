@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::catalog::{Catalog, Source};
-use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError};
 use crate::preflight::slot;
 use crate::router::RouterOptions;
@@ -91,32 +90,4 @@ pub(super) fn filters(catalog: &Catalog, publication: &str) -> Vec<String> {
         ))
     });
     filtered.collect()
-}
-
-/// Who may emit messages that are published as events, and whether that includes roles that may not insert one.
-pub(super) async fn emitters(client: &Client, catalog: &Catalog, prefix: &str) -> Result<(bool, String), ControlError> {
-    let query = "select coalesce(string_agg(rolname, ', '), '') from (
-        select r.rolname from pg_roles r where r.rolcanlogin and r.rolname <> current_user
-          and has_database_privilege(r.oid, current_database(), 'CONNECT')
-          and exists (select from pg_proc p where p.proname = 'pg_logical_emit_message'
-                      and has_function_privilege(r.oid, p.oid, 'EXECUTE'))
-          and not exists (select from unnest($1::oid[]) t where has_table_privilege(r.oid, t, 'INSERT'))
-        order by 1 limit 10) roles";
-    let tables = array(catalog.tables.iter().map(|table| table.root().oid));
-    let roles: String = client.query_one(query, &[&tables]).await?.try_get(0)?;
-    if roles.is_empty() {
-        return Ok((
-            false,
-            "no other role may send events as logical messages, unless it may also insert into the outbox".to_owned(),
-        ));
-    }
-    let functions =
-        "select string_agg(oid::regprocedure::text, ', ') from pg_proc where proname = 'pg_logical_emit_message'";
-    let functions: String = client.query_one(functions, &[]).await?.try_get(0)?;
-    Ok((
-        true,
-        format!(
-            "messages with the prefix {prefix} are published as events, and roles that may not insert into the outbox may call pg_logical_emit_message: {roles}. Set message.prefix=none, or run `REVOKE EXECUTE ON FUNCTION {functions} FROM PUBLIC` and grant it to the services that need it"
-        ),
-    ))
 }

@@ -5,6 +5,7 @@ mod advice;
 mod broker;
 mod captured;
 mod copies;
+mod login;
 mod polled;
 mod start;
 
@@ -23,6 +24,7 @@ use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
 use crate::schedule::{self, Diagnosis};
 use crate::source::polling::{Options, identity, polling_columns};
+pub use login::excess_rights;
 
 /// How long the cluster's checks wait for the database's, so that findings are normally reported in the same order.
 const DATABASE_HEAD_START: Duration = Duration::from_secs(1);
@@ -337,14 +339,10 @@ impl Found {
             self.0.push(Finding::passed(Check::Tables, format!("{} {state}", names(&catalog))));
         }
         self.scheduled(client, config).await;
-        if let Some(prefix) = config.published_message_prefix() {
-            match advice::emitters(client, &catalog, prefix).await? {
-                (true, message) => self.of(Check::Role, Verdict::Warning, message),
-                (false, message) if self.0.iter().all(|found| found.check != Check::Role) => {
-                    self.of(Check::Role, Verdict::Passed, format!("the role can replicate; {message}"));
-                }
-                _ => {}
-            }
+        if let Some(prefix) = config.published_message_prefix()
+            && let Some(warning) = preflight::messages::exposure(client, &catalog, prefix).await?
+        {
+            self.of(Check::Role, Verdict::Warning, warning);
         }
         Ok(())
     }

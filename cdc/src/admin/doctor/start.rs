@@ -11,7 +11,7 @@ use crate::handle::Connector;
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
-use crate::postgres::{Client, Control, ControlError, Lsn, ServerIdentity, SlotPosition, TableName, ask};
+use crate::postgres::{Client, Control, ControlError, Lsn, ServerIdentity, SlotPosition, TableName};
 use crate::preflight::{Check, CheckFailure, captured, creation_note};
 use crate::publish::inspection;
 use crate::setup::publication;
@@ -151,5 +151,5 @@ async fn has_creation_note(
         literal(&config.slot),
         literal(&identifier(&config.publication))
     );
-    Ok(!ask(control.client(), &query).await?.is_empty())
+    Ok(!control.slots().await?.query(&query).await?.is_empty())
 }

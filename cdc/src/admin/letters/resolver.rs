@@ -20,8 +20,8 @@ use super::states::{self, Entry, read_entries};
 use super::{Letter, LetterError, LetterId, LetterState, States, access, copies, scan, state_topic, transactional_id};
 use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
-use crate::progress::RECEIPT_PREFIX;
 use crate::readback::is_unknown;
+use crate::setup::notes::RECEIPT_PREFIX;
 
 /// A crashed resolver delays readers of the states for about this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -223,6 +223,9 @@ impl<'a> Resolver<'a> {
             return Ok(Outcome::WouldWrite);
         }
         let mut writer = RowWriter::connect(config, &letter).await?;
+        if matches!(self.mode, Mode::Unrecorded) {
+            writer.prepare_receipt().await?;
+        }
         let id_of = |letter: &DeadLetter| Some(letter.row.as_ref()?.get(&config.router.event_id)?.as_str()?.to_owned());
         let former_id = record.value.as_ref().and_then(|value| id_of(&DeadLetter::read(value).ok()?));
         if former_id != id_of(&letter) {

@@ -11,10 +11,11 @@ use crate::catalog::Catalog;
 use crate::connector::start;
 use crate::postgres::{ServerIdentity, server};
 use crate::preflight;
+use crate::progress::Progress;
 use crate::progress::anchor::{Anchor, Point, Witnesses};
-use crate::progress::{DatabaseNote, Progress};
 use crate::publish::predecessor;
 use crate::publish::progress_topic::{Stored, other_system};
+use crate::setup::notes::DatabaseNote;
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::obstacle;
 use crate::source::replication::slot_position;
@@ -62,7 +63,7 @@ impl Diagnosis {
         });
         let mut diagnosis = Self::new(attempt, &outbox, server, stored, cause.to_string(), has_lost_commits).await?;
         if let Some(anchor) = diagnosis.anchor.as_ref().filter(|it| !it.is_restored && !it.address.is_empty())
-            && (was_read || DatabaseNote::Claim.load(control, &connector.slot).await? > anchor.current.horizon.time_ms)
+            && (was_read || DatabaseNote::Claim.load(control, connector).await? > anchor.current.horizon.time_ms)
         {
             diagnosis.assessment.doubts.insert(0, Doubt::StaleBroker);
         }

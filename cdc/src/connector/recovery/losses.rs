@@ -14,10 +14,10 @@ use super::error::Result;
 use super::outbox::Outbox;
 use super::tails::{self, header};
 use super::{Attempt, Doubt};
-use crate::progress::DatabaseNote;
 use crate::progress::anchor::Anchor;
 use crate::publish::authorship;
 use crate::readback::{Extent, TopicReader};
+use crate::setup::notes::DatabaseNote;
 use crate::undone::{self, ENTRY_RANGES_MAX, Finding, Records};
 
 /// The most ranges of offsets that all recoveries together may list in the retained records. Subscriptions keep them in memory.
@@ -137,7 +137,7 @@ impl Losses {
             return unclear("table.field.event.timestamp hides when they were committed");
         }
         let has_events_without_rows = diagnosis.anchor.as_ref().is_some_and(Anchor::has_events_without_rows)
-            || DatabaseNote::EventsWithoutRows.load(control, &connector.slot).await? > 0;
+            || DatabaseNote::EventsWithoutRows.load(control, connector).await? > 0;
         if has_events_without_rows && stated.is_none() {
             return unclear("the service deletes outbox rows or emits logical messages");
         }

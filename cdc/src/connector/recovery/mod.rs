@@ -45,8 +45,9 @@ use crate::postgres::{Control, Lsn};
 use crate::progress::anchor::{Anchor, Point, Sample};
 use crate::progress::gap::Gap;
 use crate::progress::headers::Recovering;
-use crate::progress::{DatabaseNote, Progress, SourceName};
+use crate::progress::{Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
+use crate::setup::notes::DatabaseNote;
 use crate::source::polling::{self, identity};
 use crate::source::replication::recovery::try_lock;
 use crate::source::stored::Table;
@@ -299,7 +300,7 @@ impl<'a> Attempt<'a> {
         let mut anchor = diagnosis.anchor.clone().unwrap_or_else(|| diagnosis.assessment.bound.as_anchor());
         if anchor.is_restored && !anchor.has_events_without_rows() {
             // The first such event may have followed the backup, or the loss of the broker.
-            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, &self.connector.slot).await? > 0 {
+            let finding = if DatabaseNote::EventsWithoutRows.load(&self.control, self.connector).await? > 0 {
                 EventsWithoutRows::Found
             } else {
                 probe::events_without_rows(self, outbox, Lsn::new(sample.lsn)).await?
@@ -348,7 +349,7 @@ impl<'a> Attempt<'a> {
         };
         connector.status.progress().recovered(anchor, &comparison.last_rows);
         commit(publisher, &progress).await?;
-        DatabaseNote::Claim.store(&self.control, &connector.slot, slot.sample.time_ms).await;
+        DatabaseNote::Claim.store(&self.control, connector, slot.sample.time_ms).await;
         Ok(())
     }
 

@@ -38,9 +38,7 @@ pub(super) async fn require(attempt @ Attempt { connector, control, .. }: &Attem
         if has_room(attempt).await? {
             break;
         }
-        let statement =
-            "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
-        control.client().query(statement, &[&name]).await?;
+        control.slots().await?.drop_slot(&name).await?;
         tracing::info!(copy = name, slot = connector.slot, "dropped a backup's copy to make room for the recovery");
     }
     if has_room(attempt).await? {

@@ -9,7 +9,7 @@ use crate::backoff::Backoff;
 use crate::postgres::profile::SLOT_PEEK;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::walsender::Walsender;
-use crate::postgres::{Lsn, ServerIdentity, ask, server};
+use crate::postgres::{Lsn, ServerIdentity, server};
 use crate::preflight;
 use crate::progress::anchor::Sample;
 use crate::progress::{self, Choices, Overlap, StartError};
@@ -125,8 +125,7 @@ impl NewSlot {
 pub(super) async fn remove(attempt @ Attempt { connector, control, .. }: &Attempt<'_>) -> Result<()> {
     // The server may not have noticed the end of a probe yet. If the slot stays in use, the statement reports that.
     becomes_free(attempt).await;
-    let query = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots where slot_name = $1";
-    Ok(control.client().query(query, &[&connector.slot]).await.map(drop)?)
+    Ok(control.slots().await?.drop_slot(&connector.slot).await?)
 }
 
 pub(super) async fn becomes_free(Attempt { connector, control, .. }: &Attempt<'_>) -> bool {
@@ -165,7 +164,7 @@ async fn has_diverged(attempt: &Attempt<'_>, server: &ServerIdentity, stored: &S
         awaits_last = progress.commit_lsn >= confirmed,
         time_ms = stored.commit_time_ms().map_or("time_ms".to_owned(), |it| it.to_string()),
     );
-    Ok(ask(attempt.control.client(), &query).await?.first().and_then(|row| row.get(0)) == Some("t"))
+    Ok(attempt.control.slots().await?.value(&query).await?.as_deref() == Some("t"))
 }
 
 async fn name_blockers(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Infallible> {

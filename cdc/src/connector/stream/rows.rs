@@ -18,13 +18,13 @@ use crate::config::OnError;
 use crate::connector::added_tables;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;
-use crate::postgres::ControlError;
-use crate::postgres::Lsn;
 use crate::postgres::pgoutput::{Cell, Message, Operation};
+use crate::postgres::{ControlError, Lsn};
 use crate::progress::SourceName;
 use crate::publish::Publisher;
 use crate::router::{LayoutError, OutboxEvent, Poison, PoisonContent, RouteError};
 use crate::source::{ReplicationError, ReplicationSession, of_control};
+use crate::status::ignored_messages::USUAL_PREFIX;
 
 /// No topic in earnest use takes less.
 const SMALL_EVENT_BYTES: usize = 4096;
@@ -74,6 +74,13 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
                 if Some(&*prefix) == self.via.connector.published_message_prefix() =>
             {
                 self.emitted(transactional, lsn, &beginning, Some(bytes)).await?;
+            }
+            Message::Emitted { prefix, .. } | Message::EmittedTooLarge { prefix, .. }
+                if &*prefix == USUAL_PREFIX && self.via.connector.lacks_message_choice() =>
+            {
+                if !self.via.connector.status.ignore_message() {
+                    return Err(Ended::Fatal(ConnectorError::MessageChoice));
+                }
             }
             Message::Other { operation, relation_ids } => {
                 for id in relation_ids.iter().filter(|_| operation != Operation::Delete) {

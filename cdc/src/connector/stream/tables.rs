@@ -11,7 +11,7 @@ use crate::postgres::pgoutput::{Column, Operation, Relation};
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::schemas::with_schemas;
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
-use crate::setup::service::is_managed_schema;
+use crate::setup::schemas::is_managed_schema;
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
 const TABLES_MAX: usize = 10_000;

@@ -1,6 +1,7 @@
 //! An ordinary connection to the database, for everything but the stream: setting up, checking, asking for positions.
 
 mod selection;
+mod slots;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -9,32 +10,42 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::BoxFuture;
 use pillion_trace_context::causes;
 use thiserror::Error;
-use tokio::task::JoinHandle;
 use tokio_postgres::error::{DbError, SqlState};
-use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{AsyncMessage, NoTls, SimpleQueryMessage, SimpleQueryRow, Socket};
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{AsyncMessage, NoTls, SimpleQueryMessage, SimpleQueryRow};
 use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::lsn::Lsn;
-use super::refusal;
 use super::sql::Client;
-use super::tls::{self, TlsMode};
+use super::transport::{self, ClearPasswordRefused, PasswordGuard, PlainSocket};
 use super::url::{PostgresUrl, ServerState};
+use super::{refusal, tls};
+pub(crate) use slots::SlotControl;
 
+/// The search path of a login that must not call a function of the database's owner in place of a built-in one.
+pub(super) const CATALOG_PATH: &str = "pg_catalog,pg_temp";
+/// Whether the session's login has rights on the server, or in other databases, that the role `owner` lacks.
+pub(crate) const EXCEEDS_OWNER: &str = "(NOT pg_has_role(owner, current_user, 'MEMBER') AND EXISTS (
+    SELECT FROM pg_roles me WHERE rolname = current_user AND (rolsuper OR rolreplication OR rolcreaterole
+        OR pg_has_role(me.oid, to_regrole('rds_replication'), 'MEMBER')
+        OR EXISTS (SELECT FROM pg_database, aclexplode(datacl) WHERE datname <> current_database() AND grantee = me.oid))))";
 /// A server older than this lacks pgoutput's `messages` option.
 const SERVER_VERSION_MIN: i32 = 140_000;
-/// Ends the reason of that refusal, because the released [`ControlError`] has no field for its SQLSTATE.
+/// Ends the reason of the refusal for a missing database.
 const MISSING_DATABASE: &str = "; check the database name, or create the database";
 
 /// A connection and the task that drives it. Dropping it closes the connection.
 pub(crate) struct Control {
     client: Client,
     url: PostgresUrl,
-    task: JoinHandle<()>,
+    task: AbortOnDropHandle<()>,
     has_unreplicated_commit: Arc<AtomicBool>,
     is_writable: bool,
     /// Whether the server was a standby when this connection was opened.
     was_standby: bool,
+    /// Whether the login has rights that the database's owner lacks.
+    exceeds_owner: bool,
 }
 
 /// The database cannot be asked.
@@ -47,7 +58,7 @@ pub enum ControlError {
         url: String,
         /// Why.
         #[source]
-        source: tokio_postgres::Error,
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// It does not let us in.
     #[error("{url} rejected the connection: {reason}")]
@@ -96,6 +107,18 @@ impl ControlError {
         if let ControlError::Query(error) = self { error.as_db_error() } else { None }
     }
 
+    /// Whether the role lacks a privilege for the statement, or for the database.
+    pub(crate) fn is_denied(&self) -> bool {
+        let response = self.rejection().or(self.connection_response());
+        response.is_some_and(|response| *response.code() == SqlState::INSUFFICIENT_PRIVILEGE)
+    }
+
+    /// The server's response to a connection that it has not accepted for now.
+    pub(crate) fn connection_response(&self) -> Option<&DbError> {
+        let ControlError::Unreachable { source, .. } = self else { return None };
+        source.downcast_ref::<tokio_postgres::Error>()?.as_db_error()
+    }
+
     pub(crate) fn is_missing_database(&self) -> bool {
         matches!(self, ControlError::Refused { reason, .. } if reason.ends_with(MISSING_DATABASE))
     }
@@ -120,21 +143,48 @@ impl Control {
         Box::pin(selection::connect(url))
     }
 
-    /// Connects to one address and checks the server's version.
+    /// Connects to one address. A login with more rights than the database's owner gets a fixed search path.
+    ///
+    /// Any other login keeps its own, on which the service's triggers may rely. The path is a startup option, because a
+    /// pooler would pass the effect of `SET` on to its other clients.
     async fn open(url: &PostgresUrl) -> Result<(Control, ServerState), ControlError> {
-        let mut control = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
-            open(url, NoTls).await?
+        let opened = Self::log_in(url).await?;
+        let option = format!("-c search_path={CATALOG_PATH}");
+        if !opened.0.exceeds_owner || url.options().ends_with(&option) {
+            return Ok(opened);
+        }
+        opened.0.close().await;
+        match Self::log_in(&url.with_option(&option)).await {
+            // Most poolers refuse startup options. `pillion doctor` reports every such login.
+            Err(ControlError::Refused { .. }) => Self::log_in(url).await,
+            fixed => fixed,
+        }
+    }
+
+    /// Connects to one address and checks the server's version.
+    async fn log_in(url: &PostgresUrl) -> Result<(Control, ServerState), ControlError> {
+        let unreachable =
+            |error: std::io::Error| ControlError::Unreachable { url: url.to_string(), source: error.into() };
+        let socket = PasswordGuard::new(transport::connect(url).await.map_err(unreachable)?, url);
+        let mut control = if url.may_use_tls() {
+            let failed = |reason| ControlError::Tls { url: url.to_string(), reason };
+            let mut tls = MakeRustlsConnect::new(url.tls().client_config().map_err(|it| failed(causes::text(&it)))?);
+            let tls = MakeTlsConnect::<PasswordGuard<PlainSocket>>::make_tls_connect(&mut tls, &url.host());
+            open(url, socket, PasswordGuard::new(tls.map_err(|error| failed(error.to_string()))?, url)).await?
         } else {
-            let tls = url.tls().client_config();
-            let tls = tls.map_err(|error| ControlError::Tls { url: url.to_string(), reason: causes::text(&error) })?;
-            open(url, MakeRustlsConnect::new(tls)).await?
+            open(url, socket, NoTls).await?
         };
-        let query = "select current_setting('server_version_num'), pg_is_in_recovery(), \
-            current_setting('transaction_read_only') = 'on'";
-        let row = control.client.query_one(query, &[]).await?;
-        let version: String = row.try_get(0)?;
-        let state = ServerState { is_standby: row.try_get(1)?, is_read_only: row.try_get(2)? };
+        let query = format!(
+            "SET LOCAL search_path = {CATALOG_PATH};
+             SELECT current_setting('server_version_num'), pg_is_in_recovery(), current_setting('transaction_read_only') = 'on',
+                (SELECT {EXCEEDS_OWNER} FROM (SELECT datdba AS owner FROM pg_database WHERE datname = current_database()) d)"
+        );
+        let rows = ask(&control.client, &query).await?;
+        let value = |index: usize| rows.first().and_then(|row| row.get(index)).unwrap_or_default();
+        let version = value(0).to_owned();
+        let state = ServerState { is_standby: value(1) == "t", is_read_only: value(2) == "t" };
         (control.is_writable, control.was_standby) = (!state.is_read_only, state.is_standby);
+        control.exceeds_owner = value(3) == "t";
         match version.parse() {
             Ok(number) if number >= SERVER_VERSION_MIN => Ok((control, state)),
             number => {
@@ -142,6 +192,13 @@ impl Control {
                 Err(ControlError::Version { url: url.to_string(), version })
             }
         }
+    }
+
+    /// Ends the session in an orderly way, so that the server logs nothing.
+    async fn close(self) {
+        let Control { client, task, .. } = self;
+        drop(client);
+        let _ = task.await;
     }
 
     /// The address of the host that this connection reached. A replication connection uses it to reach the same server.
@@ -190,12 +247,13 @@ impl Control {
     }
 }
 
-async fn open<T>(url: &PostgresUrl, tls: T) -> Result<Control, ControlError>
+async fn open<T>(url: &PostgresUrl, socket: PasswordGuard<PlainSocket>, tls: T) -> Result<Control, ControlError>
 where
-    T: MakeTlsConnect<Socket>,
+    T: TlsConnect<PasswordGuard<PlainSocket>>,
     T::Stream: Send + 'static,
 {
-    let (client, mut connection) = url.client_config().connect(tls).await.map_err(|error| refused(url, error))?;
+    let connected = url.client_config().connect_raw(socket, tls).await;
+    let (client, mut connection) = connected.map_err(|error| refused(url, error))?;
     let has_unreplicated_commit = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_unreplicated_commit);
     let task = tokio::spawn(async move {
@@ -213,17 +271,12 @@ where
     Ok(Control {
         client: Client::new(client),
         url: url.clone(),
-        task,
+        task: AbortOnDropHandle::new(task),
         has_unreplicated_commit,
         is_writable: false,
         was_standby: true,
+        exceeds_owner: false,
     })
-}
-
-impl Drop for Control {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
 }
 
 /// SQLSTATE classes that pass by themselves: connection exceptions, too few resources, serialization, shutting down or
@@ -238,6 +291,10 @@ fn refused(url: &PostgresUrl, source: tokio_postgres::Error) -> ControlError {
     let is_final = |state: &SqlState| state.code().starts_with("28") || *state == SqlState::INVALID_CATALOG_NAME;
     if let Some(reason) = tls_failure(url, &source) {
         return ControlError::Tls { url: url.to_string(), reason };
+    }
+    let cause = std::error::Error::source(&source).and_then(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref());
+    if cause.is_some_and(|cause| cause.is::<ClearPasswordRefused>()) {
+        return ControlError::Refused { url: url.to_string(), reason: ClearPasswordRefused.to_string() };
     }
     match source.as_db_error() {
         Some(answer) if rejects_options(answer) => {
@@ -265,7 +322,7 @@ fn refused(url: &PostgresUrl, source: tokio_postgres::Error) -> ControlError {
             let reason = format!("{text}; {hint}");
             ControlError::Refused { url: url.to_string(), reason }
         }
-        _ => ControlError::Unreachable { url: url.to_string(), source },
+        _ => ControlError::Unreachable { url: url.to_string(), source: source.into() },
     }
 }
 
@@ -276,6 +333,7 @@ fn rejects_options(response: &DbError) -> bool {
         SqlState::SYNTAX_ERROR,
         SqlState::INVALID_PARAMETER_VALUE,
         SqlState::CANT_CHANGE_RUNTIME_PARAM,
+        SqlState::FEATURE_NOT_SUPPORTED,
     ];
     states.contains(response.code()) || response.message().starts_with("unsupported startup parameter")
 }

@@ -4,15 +4,10 @@
 //! the primary a moment later.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
 use pillion_trace_context::causes;
-use tokio::io::AsyncWrite;
 use tokio::time::timeout;
-use tokio_postgres::NoTls;
 
 use super::{Control, ControlError};
 use crate::postgres::url::PostgresUrl;
@@ -36,7 +31,7 @@ impl Failure {
         match self {
             Failure::Mismatch(_) => 3,
             _ if self.is_permanent() => 2,
-            Failure::Error(ControlError::Unreachable { source, .. }) if source.as_db_error().is_some() => 1,
+            Failure::Error(error) if error.connection_response().is_some() => 1,
             _ => 0,
         }
     }
@@ -46,7 +41,7 @@ impl Failure {
             Failure::Mismatch(reason) => (*reason).to_owned(),
             Failure::Unavailable(reason)
             | Failure::Error(ControlError::Refused { reason, .. } | ControlError::Tls { reason, .. }) => reason.clone(),
-            Failure::Error(ControlError::Unreachable { source, .. }) => causes::text(source),
+            Failure::Error(ControlError::Unreachable { source, .. }) => causes::text(source.as_ref()),
             Failure::Error(error) => causes::text(error),
         }
     }
@@ -65,7 +60,7 @@ pub(super) async fn connect(url: &PostgresUrl) -> Result<Control, ControlError> 
             }
         }
     }
-    let Some((_, control)) = fallback else { return Err(summary(url, failures).await) };
+    let Some((_, control)) = fallback else { return Err(summary(url, failures)) };
     // The preferred server may be among these, and nothing else would report it.
     for (name, failure) in failures.iter().filter(|(_, failure)| failure.is_permanent()) {
         warn_once(&format!("{name} is skipped: {}", failure.reason()));
@@ -128,41 +123,14 @@ fn with_context(mut error: ControlError, url: &PostgresUrl, ignored_file: Option
     error
 }
 
-async fn summary(url: &PostgresUrl, mut failures: Vec<(String, Failure)>) -> ControlError {
+fn summary(url: &PostgresUrl, mut failures: Vec<(String, Failure)>) -> ControlError {
     let is_permanent = failures.iter().all(|(_, failure)| failure.is_permanent());
     let reasons: Vec<String> = failures.iter().map(|(name, failure)| format!("{name}: {}", failure.reason())).collect();
     let (url, reason) = (url.to_string(), reasons.join("; "));
     match failures.pop() {
         Some((_, Failure::Error(error))) if failures.is_empty() => error,
         _ if is_permanent => ControlError::Refused { url, reason },
-        _ => match tokio_postgres::Config::new().user("").connect_raw(FailingStream::io(&reason), NoTls).await {
-            Err(source) => ControlError::Unreachable { url, source },
-            Ok(_) => ControlError::Refused { url, reason },
-        },
-    }
-}
-
-/// A stream whose writes fail with a message. The public [`ControlError::Unreachable`] holds a driver error, and the driver
-/// has no constructor for one: it only wraps the I/O errors that it meets.
-struct FailingStream(String);
-
-impl FailingStream {
-    fn io(message: &str) -> tokio::io::Join<tokio::io::Empty, FailingStream> {
-        tokio::io::join(tokio::io::empty(), FailingStream(message.to_owned()))
-    }
-}
-
-impl AsyncWrite for FailingStream {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, _: &[u8]) -> Poll<io::Result<usize>> {
-        Poll::Ready(Err(io::Error::other(self.0.clone())))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+        _ => ControlError::Unreachable { url, source: reason.into() },
     }
 }
 

@@ -197,6 +197,11 @@ impl TlsSettings {
         self.channel_binding
     }
 
+    /// Whether the server's certificate is verified.
+    pub(crate) fn verifies_server(&self) -> bool {
+        self.effective_mode().checks_authority()
+    }
+
     /// The mode that is kept: with a file of root certificates, `require` checks the authority, as libpq has it.
     pub(super) fn effective_mode(&self) -> TlsMode {
         match (self.mode, self.roots()) {

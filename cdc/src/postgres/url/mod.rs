@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -23,6 +24,7 @@ mod files;
 mod hosts;
 mod ignored;
 mod parameters;
+mod replication_login;
 mod syntax;
 #[cfg(test)]
 mod tests;
@@ -56,6 +58,10 @@ pub struct PostgresUrl {
     /// The variables and the service that supplied settings, for error messages.
     inherited: Vec<String>,
     warnings: Warnings,
+    /// `require_auth=password`.
+    asks_for_clear_password: bool,
+    /// The login of `postgres.replication.url`.
+    replication: Option<Arc<PostgresUrl>>,
 }
 
 /// Two URLs that differ only in ignored parameters are equal, so their warnings are not compared.
@@ -139,6 +145,8 @@ impl PostgresUrl {
             tls,
             password_file,
             warnings: Warnings(warnings),
+            asks_for_clear_password: parameters.get("require_auth") == Some("password"),
+            replication: None,
         })
     }
 
@@ -236,6 +244,18 @@ impl PostgresUrl {
         self.config.get_options().unwrap_or_default()
     }
 
+    /// This URL with a further command-line option, which takes precedence.
+    pub(crate) fn with_option(&self, option: &str) -> PostgresUrl {
+        let mut url = self.clone();
+        url.config.options(format!("{} {option}", self.options()).trim_start());
+        url
+    }
+
+    /// Whether the URL allows a password in clear text, whatever the server is.
+    pub(crate) fn asks_for_clear_password(&self) -> bool {
+        self.asks_for_clear_password
+    }
+
     /// How the connection is encrypted.
     pub(crate) fn tls(&self) -> &TlsSettings {
         &self.tls
@@ -322,7 +342,6 @@ fn shared_config(
         config.keepalives_retries(count);
     }
     config.keepalives(parameters.integer("keepalives")? != Some(0));
-    config.keepalives_idle(KEEPALIVE_IDLE).tcp_user_timeout(TCP_USER_TIMEOUT);
     Ok(config)
 }
 

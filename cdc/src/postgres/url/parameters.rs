@@ -54,7 +54,7 @@ const IGNORED: &str = "client_encoding replication keepalives_idle tcp_user_time
 /// Parameters that a connection cannot honour: the name, the values that ask for nothing, and the alternative.
 const UNSUPPORTED: [(&str, &[&str], &str); 14] = [
     ("gssencmode", &["disable", "allow", "prefer"], "use gssencmode=disable, and encrypt with sslmode=verify-full"),
-    ("require_auth", &[], "remove it; channel_binding=require enforces SCRAM over TLS"),
+    ("require_auth", &["password"], "remove it; channel_binding=require enforces SCRAM over TLS"),
     ("requirepeer", &[], "remove it, and restrict the permissions of the socket's directory"),
     ("sslcertmode", &["disable", "allow"], "use sslcertmode=allow or disable"),
     ("sslcrl", &[], "remove it; certificate revocation lists are not checked"),

@@ -11,6 +11,7 @@ use postgres_protocol::message::frontend;
 use super::frames::{self, Frame, malformed};
 use super::{Walsender, WalsenderError};
 use crate::postgres::tls::ChannelBinding;
+use crate::postgres::transport::ClearPasswordRefused;
 
 /// The protocol's numbers of authentication requests.
 pub(super) const OK: i32 = 0;
@@ -28,6 +29,8 @@ pub(super) struct Credentials<'a> {
     pub(super) user: &'a str,
     /// Empty if there is none.
     pub(super) password: &'a str,
+    /// Whether this server may be sent the password itself.
+    pub(super) allows_clear_text: bool,
     pub(super) binding: ChannelBinding,
     /// The hash of the server's certificate; `None` without TLS, or where its signature has no hash.
     pub(super) end_point: Option<Vec<u8>>,
@@ -36,7 +39,7 @@ pub(super) struct Credentials<'a> {
 impl Walsender {
     /// From the answer to the startup message up to AuthenticationOk.
     pub(super) async fn authenticate(&mut self, credentials: Credentials<'_>) -> Result<(), WalsenderError> {
-        let Credentials { user, password, binding, end_point } = credentials;
+        let Credentials { user, password, allows_clear_text, binding, end_point } = credentials;
         let (code, rest) = self.request().await?;
         let offers = |name: &str| code == SASL && rest.split(|byte| *byte == 0).any(|one| one == name.as_bytes());
         let is_required = binding == ChannelBinding::Require;
@@ -60,6 +63,7 @@ impl Walsender {
                 };
                 self.scram(SCRAM_SHA_256, password, unbound).await?;
             }
+            (CLEAR_TEXT, _) if !allows_clear_text => return Err(refused(&ClearPasswordRefused.to_string())),
             (CLEAR_TEXT, _) => self.send(|bytes| frontend::password_message(password.as_bytes(), bytes)).await?,
             (MD5, _) => {
                 let salt = *rest.first_chunk().ok_or_else(|| malformed("a salt"))?;

@@ -28,8 +28,10 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 
 use super::charset::Charset;
+use super::control::CATALOG_PATH;
 use super::lsn::Lsn;
 use super::quoting::identifier;
+use super::transport;
 use super::url::PostgresUrl;
 use authentication::Credentials;
 pub(crate) use error::WalsenderError;
@@ -75,13 +77,14 @@ impl TimelineGuard {
 }
 
 impl Walsender {
-    /// Connects and authenticates, for however long that takes. The server lists it as `pillion <slot>`.
+    /// Connects with the replication login, for however long that takes. The server lists it as `pillion <slot>`.
     ///
     /// # Errors
     /// [`WalsenderError`] says whether another try may help.
     pub(crate) async fn connect(url: &PostgresUrl, slot: &str) -> Result<Walsender, WalsenderError> {
-        // Later options take precedence.
-        let options = format!("{} {SESSION_OPTIONS}", url.options());
+        let url = &url.for_replication();
+        // Later options take precedence, also over the settings of the database, which its owner chooses.
+        let options = format!("{} {SESSION_OPTIONS} -c search_path={CATALOG_PATH} -c row_security=off", url.options());
         let mut walsender = Walsender::open(url, slot, &[("replication", "database"), ("options", &options)]).await?;
         walsender.command(NO_TIMEOUTS).await?;
         Ok(walsender)
@@ -100,7 +103,8 @@ impl Walsender {
         let parameters = parameters.into_iter().chain(further.iter().copied());
         walsender.send(|bytes| frontend::startup_message(parameters, bytes)).await?;
         let binding = url.tls().channel_binding();
-        walsender.authenticate(Credentials { user: url.user(), password: url.password(), binding, end_point }).await?;
+        let (user, password, allows_clear_text) = (url.user(), url.password(), transport::allows_clear_password(url));
+        walsender.authenticate(Credentials { user, password, allows_clear_text, binding, end_point }).await?;
         walsender.until_ready().await?;
         Ok(walsender)
     }

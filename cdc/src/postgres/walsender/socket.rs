@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use pillion_trace_context::causes;
-use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use super::WalsenderError;
 use crate::postgres::tls::{TlsMode, end_point, explain, no_tls};
-use crate::postgres::url::{KEEPALIVE_IDLE, PostgresUrl};
+use crate::postgres::transport;
+use crate::postgres::url::PostgresUrl;
 
 /// SSLRequest: its length and 1234.5679 (PostgreSQL documentation, 54.7 Message Formats).
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -19,7 +18,7 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 /// TCP, TLS over it, or a Unix socket.
 pub(crate) type Socket = Box<dyn Duplex>;
 
-/// What a [`Socket`] can do.
+/// The abilities of a [`Socket`].
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
@@ -29,13 +28,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>>), WalsenderError> {
     let (host, mode) = (url.host(), url.tls().mode());
     let refused = |reason| WalsenderError::Refused { reason, hint: "", state: None };
-    if url.is_unix_socket() {
-        return Ok((Box::new(UnixStream::connect(format!("{host}/.s.PGSQL.{}", url.port())).await?), None));
-    }
-    let mut tcp = TcpStream::connect((url.address(), url.port())).await?;
-    tcp.set_nodelay(true)?;
-    keep_alive(&tcp)?;
-    if mode == TlsMode::Disable {
+    let mut tcp = transport::connect(url).await?;
+    if !url.may_use_tls() {
         return Ok((Box::new(tcp), None));
     }
     tcp.write_all(&SSL_REQUEST).await?;
@@ -52,16 +46,4 @@ pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>
     let certificate = encrypted.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let binding = certificate.and_then(end_point);
     Ok((Box::new(encrypted), binding))
-}
-
-/// While a slot is made nothing is said either way, for as long as the oldest transaction lasts: only the kernel can tell
-/// that from a server that has vanished.
-fn keep_alive(tcp: &TcpStream) -> std::io::Result<()> {
-    sockopt::set_socket_keepalive(tcp, true)?;
-    sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_IDLE)?;
-    // Elsewhere, unacknowledged data is bounded by the system's retransmission limit.
-    #[cfg(target_os = "linux")]
-    sockopt::set_tcp_user_timeout(tcp, crate::postgres::url::TCP_USER_TIMEOUT.as_millis() as u32)?;
-    Ok(())
 }

@@ -28,7 +28,8 @@ async fn not_let_in(binding: ChannelBinding, password: &str, said: &[u8]) -> (St
     let (ours, mut server) = duplex(1 << 16);
     server.write_all(said).await.unwrap();
     server.shutdown().await.unwrap();
-    let credentials = Credentials { user: "relay", password, binding, end_point: Some(vec![7; 32]) };
+    let credentials =
+        Credentials { user: "relay", password, allows_clear_text: true, binding, end_point: Some(vec![7; 32]) };
     let error = Walsender::over(Box::new(ours)).authenticate(credentials).await.unwrap_err();
     let mut heard = Vec::new();
     server.read_to_end(&mut heard).await.unwrap();

@@ -7,7 +7,8 @@ use super::{made_at, slot_made_at, slot_state, until_slot_is_free};
 use crate::catalog::Source;
 use crate::postgres::walsender::Walsender;
 use crate::postgres::{Control, Lsn, PostgresUrl};
-use crate::setup::{Setup, apply_with, init_sql};
+use crate::setup::Setup;
+use crate::setup::tests::{apply_with, init_statements};
 
 fn source() -> Source {
     Source {
@@ -47,7 +48,7 @@ async fn a_slot_that_init_makes_is_known_to_be_new_until_somebody_reads_from_it(
     // Run again, as psql would run what is printed, it neither makes a slot nor records one.
     let moved = "create table t (); select pg_replication_slot_advance('pillion', pg_current_wal_lsn())";
     control.client().batch_execute(moved).await.unwrap();
-    for statement in init_sql(&source(), &Setup::default()).split("\n\n") {
+    for statement in &init_statements(&source(), &Setup::default()) {
         control.client().batch_execute(statement).await.unwrap();
     }
     let now = slot_state(&control, "pillion").await.unwrap().unwrap();

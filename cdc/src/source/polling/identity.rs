@@ -36,7 +36,7 @@ impl NameLock {
         leadership: Option<&Leadership>,
     ) -> Result<NameLock, ReplicationError> {
         if let Some(leadership) = leadership {
-            leadership.evict_predecessors(control.client()).await;
+            leadership.evict_predecessors(&control).await;
         }
         let (name, epoch) =
             (name.to_owned(), leadership.map_or_else(|| "true".to_owned(), Leadership::transaction_lock));

@@ -36,7 +36,7 @@ use tokio::task::JoinHandle;
 
 use super::stored::TableReader;
 use super::{ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, of_control};
-use crate::catalog::{Candidate, Membership, OutboxTable, Source};
+use crate::catalog::{Candidate, Membership, OutboxTable};
 use crate::config::SnapshotMode;
 use crate::handle::Connector;
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl, ServerIdentity, TableName};
@@ -104,9 +104,7 @@ pub(crate) struct PollingSource {
     /// Kept across sessions, so that a renamed table is followed.
     pub(crate) reader: Arc<Mutex<TableReader>>,
     leadership: Option<Leadership>,
-    /// The connector, if it has scheduled events.
-    scheduling: Option<Connector>,
-    /// The connector whose columns are checked before each session.
+    /// The connector whose tables are set up and checked before each session.
     checked: Option<Connector>,
 }
 
@@ -136,26 +134,12 @@ impl PollingSource {
     /// The one that `config` describes.
     pub(crate) fn new(connector: &Connector) -> PollingSource {
         let source = PollingSource::with(&connector.slot, Options::new(connector), connector.auto_init);
-        let scheduling = connector.schedule.table.is_some().then(|| connector.clone());
-        PollingSource {
-            leadership: connector.leadership.clone(),
-            scheduling,
-            checked: Some(connector.clone()),
-            ..source
-        }
+        PollingSource { leadership: connector.leadership.clone(), checked: Some(connector.clone()), ..source }
     }
 
     fn with(name: &str, options: Options, auto_init: bool) -> PollingSource {
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
-        PollingSource {
-            name: name.to_owned(),
-            options,
-            auto_init,
-            reader,
-            leadership: None,
-            scheduling: None,
-            checked: None,
-        }
+        PollingSource { name: name.to_owned(), options, auto_init, reader, leadership: None, checked: None }
     }
 }
 
@@ -255,19 +239,17 @@ impl ReplicationSource for PollingSource {
         let url = control.url().clone();
         let lock = NameLock::take(control, &self.name, self.leadership.as_ref()).await?;
         let control = Control::connect(&url).await.map_err(of_control)?;
-        if self.auto_init {
-            let tables = self.options.tables.clone();
-            let source = Source { tables, publication: String::new(), slot: self.name.clone() };
-            setup::create_tables(&control, &source).await.map_err(of_control)?;
-            if let Some(connector) = &self.scheduling {
-                setup::scheduled::auto_init(connector).await.map_err(of_control)?;
+        if let Some(connector) = &self.checked {
+            if self.auto_init {
+                setup::auto_init(&control, connector, false).await.map_err(of_control)?;
             }
+            super::migrate(&control, connector).await?;
         }
         // A table that goes missing from now on has taken rows with it.
         self.auto_init = false;
         if let Some(connector) = &self.checked {
             let catalog = self.reader.lock().await.catalog(control.client()).await.map_err(of_control)?;
-            let mut failures = columns::at_start(control.client(), &catalog, connector).await.map_err(of_control)?;
+            let mut failures = columns::at_start(&control, &catalog, connector).await.map_err(of_control)?;
             if connector.autocreate().is_some() {
                 self.options.publish_existing |= catalog.tables.is_empty();
                 failures.extend(catalog.unmatched.into_iter().map(|table| CheckFailure::NoTable { table }));
@@ -285,7 +267,7 @@ impl ReplicationSource for PollingSource {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let mut poller = Poller::new(control, self.options.clone(), sender.clone(), knows_flush);
         (poller.reader, poller.timeline, poller.instance) = (Arc::clone(&self.reader), server.timeline, Some(instance));
-        if let Some(connector) = &self.scheduling {
+        if let Some(connector) = self.checked.as_ref().filter(|connector| connector.schedule.table.is_some()) {
             connector.status.set_baseline(Lsn::new(u64::MAX));
         }
         let waiting = Some((poller, lock, sender));

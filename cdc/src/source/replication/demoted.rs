@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::config::ConnectorConfig;
 use crate::handle::Connector;
+use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ControlError, PostgresUrl, Target};
 use crate::preflight;
 use crate::source::{ReplicationError, of_control};
@@ -57,13 +58,17 @@ async fn drop_stale_slot(connector: &Connector, host: &PostgresUrl) -> Result<()
     if is_own || session.server.timeline == 1 || connector.status.attempt_state() != State::Streaming {
         return Ok(());
     }
-    let statement = "select pg_drop_replication_slot(slot_name) is null from pg_replication_slots s
-        where pg_is_in_recovery() and slot_name = $1 and database = current_database() and not active
-          and to_jsonb(s)->>'failover' = 'true' and to_jsonb(s)->>'synced' = 'false' and confirmed_flush_lsn <= $2::pg_lsn
-          and (select system_identifier::text from pg_control_system()) = $3";
-    let confirmed = connector.status.snapshot().confirmed_lsn.to_string();
+    let statement = format!(
+        "select pg_drop_replication_slot(slot_name) from pg_replication_slots s
+        where pg_is_in_recovery() and slot_name = {} and database = current_database() and not active
+          and to_jsonb(s)->>'failover' = 'true' and to_jsonb(s)->>'synced' = 'false' and confirmed_flush_lsn <= '{}'
+          and (select system_identifier::text from pg_control_system()) = {}",
+        literal(&connector.slot),
+        connector.status.snapshot().confirmed_lsn,
+        literal(&session.server.system_id)
+    );
     let control = Control::connect(&host.clone().in_any_role()).await?;
-    if !control.client().query(statement, &[&connector.slot, &confirmed, &session.server.system_id]).await?.is_empty() {
+    if !control.slots().await?.query(&statement).await?.is_empty() {
         tracing::info!(%host, slot = connector.slot, "dropped the stale slot of a former primary");
     }
     Ok(())

@@ -65,7 +65,7 @@ impl ReplicationSource for PostgresSource {
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, PostgresSession), ReplicationError> {
         let control = self.prepare(true).await?;
         if let Some(leadership) = &self.connector.leadership {
-            leadership.evict_predecessors(control.client()).await;
+            leadership.evict_predecessors(&control).await;
         }
         let Started { identity, stream, walsender_pid, has_message_lock } = match self.start(&control, resume).await {
             Ok(started) => started,
@@ -152,6 +152,7 @@ impl PostgresSource {
         }
         let recreates_slot = self.note_lost_slot(&control, with_slot && !is_standby).await.map_err(of_control)?;
         let may_wait = is_standby && (self.has_opened || self.connector.postgres.each_host().len() > 1);
+        Box::pin(super::migrate(&control, &self.connector)).await?;
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
         if !is_standby && failures.iter().any(|failure| matches!(failure, CheckFailure::NotPublished { .. })) {
             let catalog = Catalog::of(control.client(), &self.connector.tables, &self.connector.publication).await;
@@ -276,7 +277,7 @@ impl PostgresSource {
             failures.retain(|failure| !matches!(failure, CheckFailure::NoTable { .. }));
         }
         if failures.iter().all(|failure| matches!(failure, CheckFailure::NoSlot { .. })) {
-            failures.extend(preflight::columns::at_start(control.client(), &catalog, connector).await?);
+            failures.extend(preflight::columns::at_start(control, &catalog, connector).await?);
         }
         Ok(failures)
     }
@@ -376,7 +377,7 @@ async fn source_name(control: &Control, config: &ConnectorConfig) -> Result<Sour
 async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> Infallible {
     let Some(leadership) = leadership else { return std::future::pending().await };
     loop {
-        leadership.evict_predecessors(control.client()).await;
+        leadership.evict_predecessors(control).await;
         tokio::time::sleep(EVICTION_INTERVAL).await;
     }
 }

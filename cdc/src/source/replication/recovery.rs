@@ -85,7 +85,7 @@ pub(super) async fn is_locked(control: &Control, connector: &Connector) -> Resul
     let query = format!("select not pg_try_advisory_xact_lock_shared({})", key(connector));
     let is_locked = control.client().query_one(&query, &[]).await?.try_get(0)?;
     if is_locked && let Some(leadership) = &connector.leadership {
-        leadership.evict_predecessors(control.client()).await;
+        leadership.evict_predecessors(control).await;
     }
     Ok(is_locked)
 }

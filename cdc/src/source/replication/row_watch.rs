@@ -16,8 +16,8 @@ use crate::postgres::profile::MONITOR;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, ask};
 use crate::preflight;
-use crate::progress::DatabaseNote;
 use crate::progress::anchor::Witness;
+use crate::setup::notes::DatabaseNote;
 use crate::source::stored::{Chronology, parse_snapshot, widen};
 use crate::status::{Lineage, PublishedRow};
 
@@ -117,8 +117,8 @@ impl RowWatch {
         self.add_to_sample(new);
         if is_known() {
             let note = DatabaseNote::EventsWithoutRows;
-            if matches!(note.load(control, &connector.slot).await, Ok(0)) {
-                note.store(control, &connector.slot, now_ms()).await;
+            if matches!(note.load(control, &connector).await, Ok(0)) {
+                note.store(control, &connector, now_ms()).await;
                 tracing::info!(
                     "the service emits logical messages or deletes outbox rows, so a recovery now waits for a person, and any backups now keep a copy of the slot"
                 );

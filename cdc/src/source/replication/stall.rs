@@ -10,23 +10,25 @@ use crate::status::{Obstacle, Status};
 
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A role sees the wait events of its own sessions without any grant.
+/// The query lacks the process id at its end. A role sees the wait events of its own sessions without any grant.
 const WALSENDER: &str = r#"
     select state is not null and coalesce(wait_event_type, 'IO') = 'IO', coalesce(wait_event_type = 'Lock', false),
         (select string_agg(name, ', ')
          from regexp_split_to_table(translate(current_setting('synchronized_standby_slots', true), ' "', ''), ',') name
          left join pg_replication_slots s on s.slot_name = lower(name)
          where a.wait_event = 'WaitForStandbyConfirmation' and not coalesce(s.restart_lsn >= pg_current_wal_flush_lsn(), false))
-    from pg_stat_activity a where pid = $1::int"#;
+    from pg_stat_activity a where pid = "#;
 
 /// Records what the walsender is doing if the stream lags. The cause is optional, so a failure does not end the session.
 pub(super) async fn explain(control: &Control, status: &Status, walsender_pid: i32) {
     let source = status.source();
+    let read = async { control.slots().await?.query(&format!("{WALSENDER}{walsender_pid}")).await };
     if source.lagging_since_ms().is_some()
-        && let Ok(Some(row)) = control.client().query_opt(WALSENDER, &[&walsender_pid.to_string()]).await
+        && let Ok([row]) = read.await.as_deref()
     {
-        let lock = row.try_get(1).unwrap_or(false).then_some(Obstacle::Lock);
-        source.explain(row.try_get(0).unwrap_or(false), row.try_get(2).ok().map(Obstacle::Standbys).or(lock));
+        let lock = (row.get(1) == Some("t")).then_some(Obstacle::Lock);
+        let standbys = row.get(2).map(|names| Obstacle::Standbys(names.to_owned()));
+        source.explain(row.get(0) == Some("t"), standbys.or(lock));
     } else {
         source.explain(false, None);
     }

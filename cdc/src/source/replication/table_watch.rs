@@ -122,8 +122,9 @@ impl TableWatch {
                 if needs_publishing && !may_add_tables(connector, tables) {
                     return Ok(());
                 }
-                let found =
-                    setup::inspect_capture(control, connector, tables, &plan, None).await.map_err(of_control)?;
+                let found = setup::inspect_capture(control, connector, tables, &plan, &setup::Setup::default())
+                    .await
+                    .map_err(of_control)?;
                 let problems = [found.refusals, found.problems].concat();
                 if !problems.is_empty() {
                     return Err(not_ready(&problems));
@@ -132,7 +133,7 @@ impl TableWatch {
             }
             _ => return Ok(()),
         }
-        setup::create_capture(control, connector, tables, &chosen, None).await.map_err(of_control)
+        setup::create_capture(control, connector, tables, &chosen).await.map_err(of_control)
     }
 
     /// A transaction id such that the list that was sent last reflects every earlier transaction.

@@ -322,11 +322,12 @@ impl Monitor {
     /// Moves the slot, which the stream has just released, to a position that was committed. After a failure the next
     /// session reads more again, and tries again.
     pub(super) async fn advance_slot(self, lsn: Lsn) {
-        let advance = "select pg_replication_slot_advance(slot_name, $2::pg_lsn) is null from pg_replication_slots
-            where slot_name = $1 and not active and confirmed_flush_lsn < $2::pg_lsn";
-        let lsn = lsn.to_string();
-        let advanced =
-            timeout(ADVANCE_TIMEOUT, self.control.client().query(advance, &[&self.connector.slot, &lsn])).await;
+        let statement = format!(
+            "select pg_replication_slot_advance(slot_name, '{lsn}') from pg_replication_slots
+            where slot_name = {} and not active and confirmed_flush_lsn < '{lsn}'",
+            literal(&self.connector.slot)
+        );
+        let advanced = timeout(ADVANCE_TIMEOUT, async { self.control.slots().await?.query(&statement).await }).await;
         if let Ok(Err(error)) = advanced {
             tracing::warn!(reason = causes::text(&error), "the replication slot could not be advanced");
         }

@@ -10,7 +10,7 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError};
 use crate::preflight;
 use crate::publish::inspection;
-use crate::setup::{self, publication, service};
+use crate::setup::{self, outbox, publication};
 use crate::source::polling::identity;
 use crate::source::replication::{PostgresSource, is_standby, recreated};
 use crate::source::{ReplicationError, of_control};
@@ -79,7 +79,7 @@ impl ServiceOutbox {
             return Ok(false);
         }
         // A migration may still grant the privilege, or create the publication itself.
-        let was_written = service::publish(&control, connector, &catalog, has_slot).await.map_err(|error| {
+        let was_written = outbox::publish(&control, connector, &catalog, has_slot).await.map_err(|error| {
             let (name, reason) = (&connector.publication, error.safe_message());
             let fix = "Have an administrator run the SQL that `pillion outbox init` prints with the same --connector";
             ReplicationError::Lost(format!("publication {name} cannot be set up: {reason}. {fix}").into())
@@ -98,7 +98,7 @@ impl ServiceOutbox {
         match inspection::progress_or_other_system(connector, &name).await.map_err(unreadable)? {
             (Some(progress), _) => Ok(progress.is_read_from_table() && progress.ordinal == 0),
             (None, Some(_)) if !connector.accept_timeline => Ok(false),
-            (None, _) => service::create_slot(&control, connector).await.map(|()| false).map_err(of_control),
+            (None, _) => outbox::create_slot(&control, connector).await.map(|()| false).map_err(of_control),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Locks, privileges, renames and unusual columns neither hold up other events nor go unreported.
 
 use pillion_cdc::schedule::inspect_schedule;
-use pillion_cdc::setup::scheduled::schedule_statements;
 
 use super::*;
 
@@ -159,7 +158,7 @@ async fn a_forgotten_setting_is_reported_for_the_outbox_of_the_table() -> Result
     let server = Server::start().await?;
     let without = crate::config(&server);
     init(&without).await?;
-    apply_schedule(&config(&server), None).await?;
+    crate::create_schedule(&config(&server)).await?;
     assert_says(&without, Check::Tables, Verdict::Warning, "schedule.table=public.scheduled_events").await;
     server.connect().await?.batch_execute(&schedule(1, 1, "now() - interval '1 day'")).await?;
     assert_says(&without, Check::Tables, Verdict::Failed, "schedule.table is not set").await;
@@ -174,7 +173,9 @@ async fn the_migration_refuses_an_unrelated_table_and_grants_nothing_on_it() -> 
     let client = server.connect().await?;
     client.batch_execute("create table outbox (); create table scheduled_events (); create role relay").await?;
     let mut errors = 0;
-    for statement in schedule_statements(&config(&server), Some("relay"))? {
+    for statement in
+        crate::printed_statements(&config(&server), &Setup { role: Some("relay".to_owned()), ..Setup::default() })?
+    {
         errors += usize::from(format!("{:?}", client.batch_execute(&statement).await).contains("is not marked"));
     }
     assert_eq!((errors, count(&client, "information_schema.table_privileges where grantee = 'relay'").await?), (2, 0));

@@ -1,7 +1,7 @@
 //! The statements that `pillion dev` runs in one of its databases.
 
 use anyhow::Result;
-use pillion_cdc::setup::service::is_managed_schema;
+use pillion_cdc::setup::schemas::is_managed_schema;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, TableName};
 use tokio_postgres::error::SqlState;

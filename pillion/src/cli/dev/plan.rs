@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use pillion_cdc::setup::service::is_managed_schema;
+use pillion_cdc::setup::schemas::is_managed_schema;
 use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName, former_connector};
 
 use super::connector::DevConnector;
@@ -45,6 +45,7 @@ impl Plan {
         if has_default {
             layers.sections().take(1).for_each(|(_, top)| top.retain(|key, _| !config::is_address(key)));
             layers.add_flag("pillion dev", config::POSTGRES_URL, default);
+            layers.add_flag("pillion dev", config::REPLICATION_URL, String::new());
         }
         let schedule = layers.value(config::SCHEDULE_TABLE).map(str::to_owned);
         let has_schedule_outbox = layers.has(config::SCHEDULE_OUTBOX_TABLE);

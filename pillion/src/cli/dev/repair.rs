@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::{join_all, select_all};
-use pillion_cdc::setup::Setup;
-use pillion_cdc::setup::scheduled::{apply_schedule, schedule_statements};
-use pillion_cdc::{Backoff, Connector, ConnectorConfig, Source, setup};
+use pillion_cdc::setup::schemas::is_managed_schema;
+use pillion_cdc::setup::{Object, Setup, Step};
+use pillion_cdc::{Backoff, Connector, ConnectorConfig, setup};
 use tokio::time::{Instant, timeout_at};
 
 use super::connector::DevConnector;
@@ -148,11 +148,11 @@ async fn recreate_tables(database: &mut Database, connector: &Connector) -> Resu
     if connector.capture.is_enabled() {
         return Ok(database.is_recreated());
     }
-    let mut missing = Source { tables: Vec::new(), ..connector.source() };
+    let mut missing = Vec::new();
     let mut is_complete = true;
     for table in connector.tables.iter().filter(|table| super::is_plain(table)) {
         match database.state_of(table).await? {
-            TableState::Missing => missing.tables.push(table.clone()),
+            TableState::Missing => missing.push(table.clone()),
             TableState::Dropped | TableState::Awaited => {
                 is_complete = false;
                 tracing::warn!(%table, "waiting for your migration to create the outbox or its schema");
@@ -160,18 +160,36 @@ async fn recreate_tables(database: &mut Database, connector: &Connector) -> Resu
             TableState::Marked | TableState::Unmarked => {}
         }
     }
-    if !missing.tables.is_empty() {
+    if !missing.is_empty() {
         // This creates only tables. The event trigger or a publication of all tables publishes them.
-        setup::apply(&connector.postgres, &missing, &Setup { is_polled: true, ..Setup::default() }).await?;
+        let mut config = ConnectorConfig { tables: missing, ..connector.config.clone() };
+        config.schedule.table = None;
+        let mut steps = setup::outbox_steps(&config, &Setup::default())?;
+        // Notes beside the developer's own outbox are created when they are needed.
+        let is_managed = config.tables.iter().any(|table| is_managed_schema(&table.schema));
+        steps.retain(|step| {
+            step.object.is_for_sending() && (is_managed || !matches!(step.object, Object::OwnSchema(_)))
+        });
+        setup::apply(&connector.postgres, &steps).await?;
     }
     let Some(schedule) = connector.status.schedule_status().filter(|_| is_complete) else { return Ok(is_complete) };
     if matches!(database.state_of(&schedule.table).await?, TableState::Missing | TableState::Dropped) {
-        apply_schedule(connector, None).await?;
+        let steps = setup::outbox_steps_in_database(connector, &Setup::default()).await?;
+        setup::apply(&connector.postgres, &schedule_steps(connector, steps)).await?;
     } else if !database.has_managed_schema
         && let Some(outbox) = database.outbox_of(&schedule.table, &connector.tables).await?
-        && let Ok(create) = schedule_statements(connector, None)
+        && let Ok(steps) = setup::outbox_steps(connector, &Setup::default())
     {
-        database.replace_if_outdated(&schedule.table, outbox, &create.join("\n")).await?;
+        database
+            .replace_if_outdated(&schedule.table, outbox, &setup::script(&schedule_steps(connector, steps)))
+            .await?;
     }
     Ok(true)
+}
+
+/// The steps that create the table of scheduled events, and its schema.
+fn schedule_steps(connector: &Connector, mut steps: Vec<Step>) -> Vec<Step> {
+    let schema = connector.schedule.table.as_ref().map(|table| Object::Schema(table.schema.clone()));
+    steps.retain(|step| matches!(step.object, Object::Schedule(_)) || Some(&step.object) == schema.as_ref());
+    steps
 }

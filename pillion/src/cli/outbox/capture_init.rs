@@ -2,17 +2,16 @@
 
 use std::io::Write;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::setup::{Setup, split_at_slot};
-use pillion_cdc::{ConnectorConfig, setup};
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::setup::Setup;
 use serde_json::json;
 
-use super::init::{Part, require_none, select, summary};
 use crate::cli::connectors::{check_database, listed};
 use crate::cli::flags::{ConfigurationFlags, SourceFlags, with_table_help};
 use crate::cli::process::{self, Kind};
-use crate::cli::text::escaped;
+use crate::cli::setup_target::{Part, Target, script};
 use crate::config::{CAPTURE, Parts};
 
 /// Print or run the SQL that creates the publication and replication slot for captured tables
@@ -54,27 +53,21 @@ impl Init {
     pub(in crate::cli) fn execute(self) -> Result<()> {
         let (config, setup) = (self.read()?, Setup { role: self.role.clone(), ..Setup::default() });
         process::run(Kind::Tool, async {
-            let found = setup::inspect(&config, &setup).await?;
-            refuse(&found.refusals, &config)?;
-            let statements = select(self.only, split_at_slot(found.statements.clone()));
-            let sql: String = statements.iter().map(|statement| format!("{statement}\n\n")).collect();
-            let mut text = sql.clone();
-            if self.apply {
-                require_none(&found.problems, &config)?;
-                refuse(&setup::apply_capture(&config, &setup).await?, &config)?;
-                text = summary(&found, &config).iter().map(|line| escaped(line) + "\n").collect();
-            }
+            let target = Target::of_connector(config);
+            let (steps, summary) = if self.apply {
+                let applied = target.apply(&setup).await?;
+                let summary = applied.connector_summary(&target.url);
+                (applied.steps, Some(summary))
+            } else {
+                (target.printed_steps(&setup).await?, None)
+            };
+            let sql = script(&steps, self.only);
             match self.json {
                 true => writeln!(std::io::stdout(), "{}", json!({ "sql": sql, "applied": self.apply }))?,
-                false => write!(std::io::stdout(), "{text}")?,
+                false => write!(std::io::stdout(), "{}", summary.unwrap_or(sql))?,
             }
-            let mut stderr = std::io::stderr().lock();
-            found.warnings.iter().try_for_each(|warning| writeln!(stderr, "warning: {}", escaped(warning)))?;
             if !self.apply {
-                found.problems.iter().try_for_each(|problem| writeln!(stderr, "warning: {}", escaped(problem)))?;
-                let next =
-                    if found.statements.is_empty() { "Nothing is missing." } else { "Add --apply to run this SQL." };
-                writeln!(stderr, "Nothing was changed. {next}")?;
+                writeln!(std::io::stderr(), "Nothing was changed. Add --apply to run this SQL.")?;
             }
             Ok(())
         })
@@ -96,9 +89,4 @@ impl Init {
             _ => bail!("the configuration has several connectors with capture=tables; name one with --connector"),
         }
     }
-}
-
-pub(in crate::cli) fn refuse(refusals: &[String], config: &ConnectorConfig) -> Result<()> {
-    ensure!(refusals.is_empty(), "{}\nNothing was changed in {}.", refusals.join("\n"), config.postgres);
-    Ok(())
 }

@@ -5,27 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use pillion_cdc::admin::doctor::Verdict;
-use pillion_cdc::admin::{doctor, grants};
-use pillion_cdc::ownership::Objects;
-use pillion_cdc::setup::scheduled::{apply_schedule, schedule_statements};
-use pillion_cdc::setup::service::{apply_outbox, outbox_statements, readiness};
-use pillion_cdc::setup::{Setup, SetupInspection, split_at_slot};
-use pillion_cdc::{ConnectorConfig, SourceMode, TableName, setup, trace_default_statement};
-use pillion_console::problems::DatabaseUsers;
+use pillion_cdc::setup::Setup;
+use pillion_cdc::{ConnectorConfig, TableName, setup, trace_default_statement};
 use serde_json::json;
 
-use crate::cli::exposure::warn_of_exposure;
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::process::{self, Kind};
+use crate::cli::setup_target::{Part, Target, refuse, script, warn};
 use crate::cli::text::escaped;
 use crate::config::{POSTGRES_URL, Parts};
 
 /// The longest that the checks may delay a command which only prints the SQL.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-/// Replaces "ready" if the start depends on the progress in the cluster.
-pub(in crate::cli) const CHECK_SLOT: &str =
-    "Run `pillion doctor` to check that the connector can continue from the existing slot.";
+const PATTERN_NOTE: &str = "-- table.include.list has a regular expression. No table is created for it; --apply sets up the tables that it matches.";
 
 /// Print or run the SQL that creates the outbox table, publication and replication slot
 #[derive(Debug, Args)]
@@ -101,24 +93,6 @@ enum Interval {
     Month,
 }
 
-/// A part of the setup SQL.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(in crate::cli) enum Part {
-    /// Everything but the slot; it can run in one transaction
-    Migration,
-    /// The replication slot; run it afterwards, outside a transaction
-    Slot,
-}
-
-/// The statements that `--only` selects.
-pub(in crate::cli) fn select(only: Option<Part>, (migration, slot): (Vec<String>, Vec<String>)) -> Vec<String> {
-    match only {
-        None => [migration, slot].concat(),
-        Some(Part::Migration) => migration,
-        Some(Part::Slot) => slot,
-    }
-}
-
 impl Init {
     pub(super) fn execute(self) -> Result<()> {
         let config = self.read()?;
@@ -132,57 +106,58 @@ impl Init {
                 Interval::Week => setup::Interval::Week,
                 Interval::Month => setup::Interval::Month,
             }),
-            is_polled: config.source_options.mode == SourceMode::Polling,
+            ..Setup::default()
         };
-        let sql = select(self.only, self.statements(&config, &setup)?).join("\n\n") + "\n";
-        let mut stdout = std::io::stdout();
-        let mut text = sql.clone();
-        if self.apply {
-            process::run(Kind::Tool, async {
-                let mut summary = match &self.inbox {
-                    Some(table) => vec![apply_inbox(&config, table).await?],
-                    None => apply(&config, &setup).await?,
-                };
-                let hint = |_| {
-                    "The connector releases scheduled events only if schedule.table names their table, or another such table.".to_owned()
-                };
-                summary.extend(self.scheduled.as_ref().map(hint));
-                text = summary.iter().map(|line| escaped(line) + "\n").collect();
-                Ok(())
-            })?;
-        }
-        let mut notes = String::new();
-        if !self.apply && !self.trace_context && self.inbox.is_none() && self.source.postgres.is_some() {
-            process::run(Kind::Tool, async {
-                notes = notes_on_printed_sql(&config, &setup).await?;
-                Ok(())
-            })?;
-        }
-        match self.json {
-            true => writeln!(stdout, "{}", json!({ "sql": sql, "applied": self.apply }))?,
-            false => write!(stdout, "{text}")?,
-        }
-        write!(std::io::stderr(), "{notes}")?;
-        Ok(())
+        process::run(Kind::Tool, async {
+            if self.apply { self.apply(config, &setup).await } else { self.print(config, &setup).await }
+        })
     }
 
-    /// The statements before the slot's, and the slot's.
-    fn statements(&self, config: &ConnectorConfig, setup: &Setup) -> Result<(Vec<String>, Vec<String>)> {
-        if let Some(table) = &self.inbox {
-            return Ok((setup::inbox_statements(table), Vec::new()));
-        }
+    async fn print(&self, config: ConnectorConfig, setup: &Setup) -> Result<()> {
         if self.trace_context {
-            let statement = trace_default_statement(config)
+            let statement = trace_default_statement(&config)
                 .context("table.include.list has a regular expression; name the outbox with --table")?;
-            return Ok((vec![statement], Vec::new()));
+            return self.write(&(statement + "\n"), None);
         }
-        let (mut migration, slot) = split_at_slot(outbox_statements(config, setup));
-        match schedule_statements(config, self.role.as_deref()) {
-            // The database may show which outbox is meant.
-            Err(_) if self.apply => {}
-            statements => migration.extend(statements?),
+        if let Some(table) = &self.inbox {
+            return self.write(&script(&setup::inbox_steps(table), self.only), None);
         }
-        Ok((migration, slot))
+        let mut sql = script(&setup::outbox_steps(&config, setup)?, self.only);
+        if config.tables.iter().any(TableName::is_pattern) {
+            sql = format!("{PATTERN_NOTE}\n\n{sql}");
+        }
+        if self.source.postgres.is_none() {
+            return self.write(&sql, None);
+        }
+        let warnings = check_printed_sql(&config, setup).await?;
+        self.write(&sql, None)?;
+        warn(&warnings)?;
+        Ok(writeln!(std::io::stderr(), "Nothing was changed. Add --apply to run this SQL.")?)
+    }
+
+    async fn apply(&self, config: ConnectorConfig, setup: &Setup) -> Result<()> {
+        if let Some(table) = &self.inbox {
+            let steps = setup::inbox_steps(table);
+            setup::apply(&config.postgres, &steps).await?;
+            let summary = escaped(&format!("{} has the inbox table {table}", config.postgres)) + "\n";
+            return self.write(&script(&steps, None), Some(summary));
+        }
+        let target = Target::of_connector(config);
+        let applied = target.apply(setup).await?;
+        let mut summary = applied.connector_summary(&target.url);
+        if self.scheduled.is_some() {
+            summary += "The connector releases scheduled events only if schedule.table names their table, or another such table.\n";
+        }
+        self.write(&script(&applied.steps, None), Some(summary))
+    }
+
+    /// Writes the summary if there is one, and otherwise the SQL.
+    fn write(&self, sql: &str, summary: Option<String>) -> Result<()> {
+        match self.json {
+            true => writeln!(std::io::stdout(), "{}", json!({ "sql": sql, "applied": self.apply }))?,
+            false => write!(std::io::stdout(), "{}", summary.as_deref().unwrap_or(sql))?,
+        }
+        Ok(())
     }
 
     fn read(&self) -> Result<ConnectorConfig> {
@@ -215,76 +190,13 @@ impl Init {
 }
 
 /// Describes what would make the printed SQL fail. Returns an error if that SQL would skip events.
-async fn notes_on_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result<String> {
-    let warnings = match tokio::time::timeout(CHECK_TIMEOUT, setup::inspect(config, setup)).await {
+async fn check_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
+    Ok(match tokio::time::timeout(CHECK_TIMEOUT, setup::inspect(config, setup)).await {
         Ok(Ok(inspection)) => {
-            super::capture_init::refuse(&inspection.refusals, config)?;
-            inspection.problems
+            refuse(&inspection.refusals, config)?;
+            [inspection.problems, inspection.warnings].concat()
         }
         Ok(Err(error)) => vec![format!("{:#}. The database was not checked", anyhow::Error::new(error))],
         Err(_) => vec![format!("{} did not respond. The database was not checked", config.postgres)],
-    };
-    let lines = warnings.iter().map(|warning| format!("warning: {}\n", escaped(&warning.to_owned())));
-    Ok(lines.collect::<String>() + "Nothing was changed. Add --apply to run this SQL.\n")
-}
-
-/// Checks the database, sets it up, and returns the lines of a summary.
-pub(in crate::cli) async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
-    let (database, mut needs_progress) = (&config.postgres, false);
-    let before = setup::inspect(config, setup).await?;
-    super::capture_init::refuse(&before.refusals, config)?;
-    require_none(&before.problems, config)?;
-    // The outbox's last step only reports a role that cannot replicate yet, and says that everything else is set up.
-    let applied = apply_outbox(config, setup).await;
-    let scheduled = apply_schedule(config, setup.role.as_deref()).await;
-    applied?;
-    scheduled?;
-    grants::apply(database, &[Objects::of(std::slice::from_ref(config), &[], false).read_access()]).await?;
-    let failures: Vec<String> = match setup.is_polled {
-        true => {
-            let found = doctor::examine_database(config).await;
-            found.into_iter().filter(|one| one.verdict == Verdict::Failed).map(|one| one.message).collect()
-        }
-        false => {
-            let found = readiness(config).await?;
-            needs_progress =
-                found.needs_progress && before.objects.contains(&(format!("replication slot {}", config.slot), true));
-            found.failures.iter().map(ToString::to_string).collect()
-        }
-    };
-    if !failures.is_empty() {
-        let list: String = failures.iter().map(|failure| format!("\n  - {failure}")).collect();
-        anyhow::bail!("{database} is not ready yet:{list}");
-    }
-    warn_of_exposure(DatabaseUsers { connectors: vec![("", config)], ..DatabaseUsers::default() }).await?;
-    let mut lines = summary(&before, config);
-    if needs_progress && let Some(last) = lines.last_mut() {
-        *last = CHECK_SLOT.to_owned();
-    }
-    Ok(lines)
-}
-
-/// Fails with the problems that keep `--apply` from changing anything.
-pub(in crate::cli) fn require_none(problems: &[String], config: &ConnectorConfig) -> Result<()> {
-    anyhow::ensure!(
-        problems.is_empty(),
-        "{}\nNothing was changed in {}. Fix the above and run this command again, or omit --apply to print the SQL for \
-         an administrator.",
-        problems.join("\n"),
-        config.postgres
-    );
-    Ok(())
-}
-
-/// The lines that say which objects `--apply` has created.
-pub(super) fn summary(before: &SetupInspection, config: &ConnectorConfig) -> Vec<String> {
-    let line = |(object, exists): &(String, bool)| format!("{} {object}", if *exists { "found  " } else { "created" });
-    let ready = format!("{} is ready. Start the connector with `pillion run` and the same settings.", config.postgres);
-    before.objects.iter().map(line).chain([ready]).collect()
-}
-
-async fn apply_inbox(config: &ConnectorConfig, table: &TableName) -> Result<String> {
-    let database = &config.postgres;
-    setup::apply_inbox(database, table).await?;
-    Ok(format!("{database} has the inbox table {table}"))
+    })
 }

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, bail, ensure};
 use pillion_cdc::backup::is_copy_of;
 use pillion_cdc::inventory::{Inventory, Table, inspect_selected};
 use pillion_cdc::removal::Removal;
-use pillion_cdc::setup::service::{MANAGED_SCHEMA, service_schema};
+use pillion_cdc::setup::schemas::{MANAGED_SCHEMA, service_schema};
 use pillion_cdc::{ConnectorConfig, PostgresUrl, TableName};
 
 use super::{Arguments, Found, Part};
@@ -109,7 +109,11 @@ async fn databases(arguments: &Arguments, configured: &Configured) -> Result<Vec
     }
     let has_named = urls.iter().any(|(_, is_named)| *is_named);
     let mut all: Vec<Database> = Vec::new();
-    for (url, is_named) in urls {
+    for (mut url, is_named) in urls {
+        if let Some(login) = configured.replication_login.clone().filter(|_| url.replication_user().is_none()) {
+            // The login of another server is not used, and the removal then says that it needs one.
+            let _ = url.set_replication_login(login);
+        }
         let Some(removal) = Removal::connect(&url).await? else { continue };
         let inventory = inspect_selected(&url).await.with_context(|| format!("{url} cannot be inspected"))?;
         match all.iter_mut().find(|known| known.inventory.identity == inventory.identity) {

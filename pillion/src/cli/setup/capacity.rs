@@ -13,13 +13,13 @@ pub(super) async fn warn_of_shortages(
     may_copy_slots: bool,
     role: Option<&str>,
 ) {
-    let server_of = |database: &Database| format!("{}:{}", database.url.host(), database.url.port());
-    let reachable = chosen.iter().filter(|it| it.url.host() != UNSET_HOST);
-    for (server, url) in std::collections::BTreeMap::from_iter(reachable.map(|it| (server_of(it), &it.url))) {
+    let server_of = |database: &Database| format!("{}:{}", database.target.url.host(), database.target.url.port());
+    let reachable = chosen.iter().filter(|it| it.target.url.host() != UNSET_HOST);
+    for (server, url) in std::collections::BTreeMap::from_iter(reachable.map(|it| (server_of(it), &it.target.url))) {
         let mut users = ServerUsers::default();
         for database in all.iter().filter(|it| server_of(it) == server) {
-            users.connectors.extend(&database.connectors);
-            users.subscriptions += database.subscriptions.len();
+            users.connectors.extend(&database.target.connectors);
+            users.subscriptions += database.target.subscriptions.len();
         }
         users.copied_slots =
             users.connectors.iter().filter(|it| may_copy_slots && uses_slot(it) && !recovers(it)).count();

@@ -4,13 +4,11 @@ use std::io::Write;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::ownership::Objects;
-use pillion_cdc::subscription::{apply, init_sql};
-use pillion_console::problems::DatabaseUsers;
+use pillion_cdc::setup::Setup;
 use serde_json::json;
 
 use super::{CommonFlags, only};
-use crate::cli::exposure::warn_of_exposure;
+use crate::cli::setup_target::{Target, script};
 use crate::cli::text::write_json;
 use crate::config;
 
@@ -29,7 +27,7 @@ may be running.")]
 pub(super) struct Init {
     /// Subscription name
     name: String,
-    /// Grant this existing role the privileges that pillion needs
+    /// Create this login role if it is missing, and grant it the privileges that pillion needs
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
     /// Grant this existing role the privileges that handlers need
@@ -50,12 +48,10 @@ impl Init {
         }
         let config = only(config::subscriptions(layers)?.into_iter().map(|it| it.config).collect())?;
         let (table, database) = (config.table.to_string(), config.postgres.database());
-        let sql = init_sql(&config.table, self.role.as_deref(), self.worker_role.as_deref());
-        if self.apply {
-            let read_access = Objects::of(&[], std::slice::from_ref(&config), false).read_access();
-            apply(&config, &format!("{sql}\n{read_access}")).await?;
-            warn_of_exposure(DatabaseUsers { subscriptions: vec![&config], ..DatabaseUsers::default() }).await?;
-        }
+        let setup = Setup { role: self.role, worker_role: self.worker_role, ..Setup::default() };
+        let target = Target { subscriptions: vec![config.clone()], ..Target::new(&config.postgres) };
+        let steps = if self.apply { target.apply(&setup).await?.steps } else { target.printed_steps(&setup).await? };
+        let sql = script(&steps, None);
         let mut stdout = std::io::stdout().lock();
         match (self.common.json, self.apply) {
             (true, applied) => write_json(&mut stdout, &json!({ "table": table, "applied": applied, "sql": sql }))?,

@@ -5,7 +5,6 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::admin::doctor::Verdict;
-use pillion_cdc::setup::service::is_managed_schema;
 use pillion_cdc::subscription::{
     EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, event_types,
     offsets, oldest_worker_version, queue,
@@ -130,7 +129,7 @@ impl Inspection {
             true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
             false => ("table", Verdict::Passed, pending),
         }];
-        findings.extend(of_handlers(queue, name, is_managed_schema(&table.schema)));
+        findings.extend(of_handlers(queue, name));
         findings.extend(of_undone_events(queue));
         findings.extend(self.worker_version.map(of_workers));
         findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
@@ -200,7 +199,7 @@ fn of_undone_events(queue: &Queue) -> impl Iterator<Item = (&'static str, Verdic
     })
 }
 
-fn of_handlers(queue: &Queue, name: &str, is_managed: bool) -> Vec<(&'static str, Verdict, String)> {
+fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)> {
     let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
     let mut findings = vec![match queue.blocker() {
         Some(event) if queue.failing > 0 => {
@@ -217,29 +216,14 @@ fn of_handlers(queue: &Queue, name: &str, is_managed: bool) -> Vec<(&'static str
     {
         findings.push(("handlers", Verdict::Warning, holder.to_string()));
     }
-    if queue.is_outdated {
-        let command = match is_managed {
-            true => format!("`pillion setup {name} --apply`"),
-            false => format!("`pillion subscription init {name} --apply`"),
-        };
-        let fix = format!("run {command}, or omit --apply to print a migration");
-        findings.push((
-            "functions",
-            Verdict::Warning,
-            format!("they have an older revision, with which only older workers run; {fix}"),
-        ));
-    }
     findings
 }
 
 fn of_workers(oldest_version: u32) -> (&'static str, Verdict, String) {
-    let worker = match oldest_version {
-        WORKER_VERSION.. => {
-            return ("workers", Verdict::Passed, "no running worker is older than the current one".into());
-        }
-        1 => "a running worker reports no version, like those of release 0.4.0".to_owned(),
-        _ => format!("a running worker has version {oldest_version}"),
-    };
+    if oldest_version >= WORKER_VERSION {
+        return ("workers", Verdict::Passed, "no running worker is older than the current one".into());
+    }
+    let worker = format!("a running worker has version {oldest_version}");
     let fix = "Unless you wrote it yourself, replace its file; see `pillion generate worker --help`";
     ("workers", Verdict::Warning, format!("{worker}, so it is older than the current version {WORKER_VERSION}. {fix}"))
 }

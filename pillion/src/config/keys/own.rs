@@ -5,7 +5,7 @@ use pillion_settings::{Change, Form, Setting, Table, exact_boolean, password, te
 
 use super::{
     ADVERTISED_LISTENERS, AUTO_INIT, CLUSTER_POSTGRES, DATABASE_NAME, DEFAULT_DATA_DIR, DEFAULT_LISTENER,
-    KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, LOG_LEVEL, POSTGRES_URL, SIDECAR_ORDINAL,
+    KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, LOG_LEVEL, POSTGRES_URL, REPLICATION_URL, SIDECAR_ORDINAL,
 };
 
 type Row = Setting<()>;
@@ -31,7 +31,9 @@ pub(super) static IMAGES: Table<()> = Table::new(|| vec![
 #[rustfmt::skip]
 pub(super) static DATABASE: Table<()> = Table::new(|| vec![
     Row::checked(POSTGRES_URL, password("postgresql://user:password@host:port/database"), "",
-        "the URL of the database that holds the outbox or the captured tables"),
+        "the URL of the database that holds the outbox or the captured tables, with a login of the service that owns them"),
+    Row::checked(REPLICATION_URL, password("postgresql://user:password@host:port"), "",
+        "the login that reads the WAL on the server of postgres.url; without it, the login of postgres.url needs REPLICATION"),
     Row::checked("database.hostname", text("a host").form(Form::List(',')), "",
         "the database host; the database.* keys are Debezium's alternative to postgres.url"),
     Row::checked("database.port", text("a port").kind(Int).form(Form::List(',')), "", "the database port, used with database.hostname"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Layers, Origin, Setting, Settings, variables};
 use crate::config::connectors::{is_address, postgres_url};
-use crate::config::keys::{DATABASE_NAME, POSTGRES_URL};
+use crate::config::keys::{DATABASE_NAME, POSTGRES_URL, REPLICATION_URL};
 use crate::config::named;
 
 /// The database of a section, or of the top-level keys.
@@ -51,6 +51,10 @@ impl Layers {
                 section,
             });
             let origin = Origin::Flag("pillion".to_owned());
+            if url.is_some() && !prefix.starts_with("subscription.") {
+                // The replication login belongs to the replaced server.
+                settings.insert(REPLICATION_URL, Setting { value: String::new(), origin: origin.clone() });
+            }
             settings.extend(url.map_or(address, |value| [(POSTGRES_URL, Setting { value, origin })].into()));
         }
     }

@@ -1,99 +1,7 @@
+-- A process that still delivers with an older revision loses its token, and then refuses this one.
 DO $pillion$ BEGIN
-    IF (SELECT {installed_revision} FROM pg_proc WHERE oid = to_regproc('{table_take}')) > {revision} THEN
-        RAISE 'a newer version of pillion has installed these functions; use that version';
-    END IF;
-    -- The remaining tables must not vouch for one that was dropped.
-    IF to_regclass('{table_offsets}') IS NULL AND to_regclass('{table_owner}') IS NOT NULL THEN
-        UPDATE {table_owner} SET topics = NULL, token = ~token;
-    END IF;
-    IF to_regclass('{table_ids}') IS NULL AND to_regclass('{table_checkpoints}') IS NOT NULL THEN
-        DELETE FROM {table_checkpoints};
-    END IF;
-END $pillion$;
-
--- The events that are waiting for a handler.
-CREATE TABLE IF NOT EXISTS {table} (
-    seq                bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    id                 text,
-    type               text,
-    key                text,
-    payload            text,
-    encoding           text NOT NULL DEFAULT 'utf8',
-    headers            jsonb NOT NULL DEFAULT '[]',
-    tracingspancontext text,
-    topic              text NOT NULL,
-    partition          integer NOT NULL,
-    record_offset      bigint NOT NULL,
-    record_time        timestamptz,
-    received_at        timestamptz NOT NULL DEFAULT now(),
-    lane               bigint,
-    attempts           integer NOT NULL DEFAULT 0,
-    retry_at           timestamptz,
-    error              text
-) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
-
--- Failures of events that another worker had already taken again. Nobody else takes such an event until that worker or
--- pillion has recorded the failure, or the longest backoff has passed.
-CREATE TABLE IF NOT EXISTS {table_failures} (
-    seq       bigint PRIMARY KEY,
-    error     text,
-    failed_at timestamptz NOT NULL DEFAULT now()
-);
-
--- The subscription that owns these tables. Each of its writes replaces the token, which fences a second process.
-CREATE TABLE IF NOT EXISTS {table_owner} (
-    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
-    name     text NOT NULL,
-    topics   text,
-    token    bigint NOT NULL,
-    error    text,
-    seen_at  timestamptz
-);
-
--- Each partition's position, with a hash of the last delivered record, which reveals a log that was rewritten.
-CREATE TABLE IF NOT EXISTS {table_offsets} (
-    topic        text,
-    partition    integer,
-    topic_id     uuid NOT NULL,
-    leader_epoch integer NOT NULL,
-    next_offset  bigint NOT NULL,
-    last_offset  bigint NOT NULL,
-    last_hash    uuid,
-    diverged     boolean NOT NULL DEFAULT false,
-    PRIMARY KEY (topic, partition)
-) WITH (fillfactor = 50);
-
--- Earlier positions, one per hour, from which a rewritten log is read again.
-CREATE TABLE IF NOT EXISTS {table_checkpoints} (
-    topic       text,
-    partition   integer,
-    hour        timestamptz,
-    next_offset bigint NOT NULL,
-    last_offset bigint NOT NULL,
-    last_hash   uuid,
-    stored_at   timestamptz NOT NULL DEFAULT now(),
-    PRIMARY KEY (topic, partition, hour)
-);
-
--- The hashes of the events that have been delivered.
-CREATE TABLE IF NOT EXISTS {table_ids} (
-    hash      uuid PRIMARY KEY,
-    stored_at timestamptz NOT NULL DEFAULT now()
-);
-
--- CREATE INDEX IF NOT EXISTS would wait for the running handlers, and block the others meanwhile.
-DO $pillion$ BEGIN
-    IF to_regclass('{table_lane}') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS {index_lane} ON {table} (lane, seq) WHERE lane IS NOT NULL;
-    END IF;
-    IF to_regclass('{table_retry}') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS {index_retry} ON {table} (retry_at) WHERE retry_at IS NOT NULL;
-    END IF;
-    IF to_regclass('{table_checkpoints_age}') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS {index_checkpoints_age} ON {table_checkpoints} (stored_at);
-    END IF;
-    IF to_regclass('{table_ids_age}') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS {index_ids_age} ON {table_ids} (stored_at);
+    IF {installed_revision} BETWEEN 1 AND {revision} - 1 THEN
+        UPDATE {table_owner} SET token = ~token;
     END IF;
 END $pillion$;
 
@@ -257,10 +165,10 @@ BEGIN
             RAISE WARNING 'row-level security hides all events from role %', current_user;
         END IF;
     END IF;
-    -- An idle caller writes the time only after another worker's request. A role may have only the older privileges.
+    -- An idle caller writes the time only after another worker's request.
     IF types IS NOT NULL THEN
         RETURN;
-    ELSIF has_sequence_privilege('{table_take_time}', 'UPDATE') AND (cardinality(taken) > 0
+    ELSIF (cardinality(taken) > 0
         AND pg_sequence_last_value('{table_take_time}') >= date_part('epoch', clock_timestamp())) IS NOT TRUE
     THEN
         PERFORM setval('{table_take_time}', ceil(extract(epoch FROM clock_timestamp()))::bigint) FROM {table_take_time}
@@ -275,15 +183,7 @@ CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SE
 LANGUAGE plpgsql STRICT AS $pillion$
 DECLARE
     revision CONSTANT integer := {revision};
-    period CONSTANT bigint := floor(date_part('epoch', clock_timestamp()) / 10);
 BEGIN
-    -- The workers of release 0.4.0 call this function, and count as version 1. A role may have only the older privileges.
-    IF current_setting('pillion.version_noted', true) IS DISTINCT FROM '{table} ' || period THEN
-        PERFORM set_config('pillion.version_noted', '{table} ' || period, false);
-        IF has_sequence_privilege('{table_worker_version}', 'UPDATE') THEN
-            PERFORM setval('{table_worker_version}', period * 10000 + 1) FROM {table_worker_version} WHERE last_value <> period * 10000 + 1;
-        END IF;
-    END IF;
     RETURN QUERY SELECT * FROM {table_take_types}(NULL, max_events);
 END
 $pillion$;
@@ -415,5 +315,4 @@ END
 $pillion$;
 
 {workers.sql}
-{undone.sql}
 {adoption.sql}
