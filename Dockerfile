@@ -13,7 +13,8 @@
 # Ports of `pillion`: 9092 for Kafka clients, 9180 for the web console, and 9181 for /metrics, /healthz and /readyz only.
 # The default command is a broker with deploy/image/pillion.toml, which opens both HTTP ports and restricts Host names.
 # Give another command `--config=/etc/pillion/pillion.toml` for the same.
-# The advertised address follows the `=`: --listener INTERNAL://0.0.0.0:9092=pillion:9092
+# A listener for other containers must name its protocol. The advertised address follows the `=`, as in
+# --listen SASL_SSL://0.0.0.0:9092=pillion:9092.
 # Mount a volume at /var/lib/pillion, the data directory. Without one, the topics are lost with the container.
 # A volume for backup.url belongs at /var/backups/pillion.
 # The first two images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the
@@ -80,15 +81,16 @@ CMD ["/etc/kafka/docker/run"]
 
 FROM scratch AS pillion
 COPY --from=pillion-root /image/pillion/ /
-# A separate COPY, because only a directory that COPY creates gets the given owner.
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/pillion
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/backups/pillion
+# A separate COPY, because only a directory that COPY creates gets the given owner. The group is root, because
+# `docker run --user UID` and OpenShift run other users in it.
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/lib/pillion
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/backups/pillion
 # The data directories of the common Kafka images, for kafka.environment=true: a new volume takes its owner from here.
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/kafka/data
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /bitnami/kafka
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /kafka
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /tmp/kraft-combined-logs
-COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /tmp/kafka-logs
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/lib/kafka/data
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /bitnami/kafka
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /kafka
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /tmp/kraft-combined-logs
+COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /tmp/kafka-logs
 COPY deploy/image/pillion.toml /etc/pillion/pillion.toml
 USER 10001:10001
 EXPOSE 9092 9180 9181

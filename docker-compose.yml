@@ -111,6 +111,9 @@ x-service: &service
 x-member-environment: &member-environment
   PILLION_CONFIG: /etc/pillion/pillion.toml
   PILLION_CLUSTER: postgresql://shop:shop@ticker-db:5432/ticker # decides which member leads
+  # Like the rest of this demo, the members have no logins inside its network.
+  PILLION_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT
+  PILLION_UI_LOGIN: "false"
   PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members
   PILLION_CLUSTER_SESSION_TIMEOUT_MS: 10000 # on a busy machine, an unoptimised leader can be silent for the default 3 s
   PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox

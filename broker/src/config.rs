@@ -78,6 +78,8 @@ pub struct BrokerConfig {
     pub data_directory: PathBuf,
     /// Listeners; the first one's address is the broker's own.
     pub listeners: Vec<ListenerConfig>,
+    /// Whether the internal listener exists although no listener is secured, so that the console can have a login.
+    pub needs_internal_listener: bool,
     /// `node.id`.
     pub node_id: i32,
     /// `log.durability`: `sync` or `async`.
@@ -178,6 +180,7 @@ impl BrokerConfig {
         let blank = Self {
             data_directory: data_directory.into(),
             listeners: vec![ListenerConfig { name: "PLAINTEXT".to_owned(), bind: listen.into(), advertised: None }],
+            needs_internal_listener: false,
             node_id: 0,
             durability: Durability::Sync,
             auto_create_topics: false,

@@ -6,7 +6,7 @@ import { connector, connectors } from "./connectors.js";
 import { topicLetters } from "./deadletters.js";
 import { h, heading, href, leaderLink, setText } from "./dom.js";
 import { group, groups } from "./groups.js";
-import { login, showUser } from "./login.js";
+import { login, redeemTicket, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
 import { overview } from "./overview.js";
 import { replicas } from "./replicas.js";
@@ -194,7 +194,10 @@ if (redirected) {
   history.replaceState(null, "", `${location.pathname}#/traces/${encodeURIComponent(redirected)}${span}`);
 }
 
-fetchJson("api/overview").then((seen) => {
+// A link that is pasted into an open tab changes only the fragment.
+addEventListener("hashchange", () => location.hash.startsWith("#ticket=") && location.reload());
+
+redeemTicket().then(() => fetchJson("api/overview")).then((seen) => {
   // A proxy that adds no header hides itself from the server, which still refuses this page's origin.
   const isProxied = !seen.user && !seen.settings.allowWrites && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
   Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions && !isProxied, hasTraces: seen.hasTraces, user: seen.user });

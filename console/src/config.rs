@@ -42,6 +42,8 @@ pub struct ConsoleConfig {
     /// Whether the process is not ready until [`Watched::started`](crate::Watched::started) is called. The console responds
     /// before the caller can register the broker and the connectors, and would otherwise report an empty process as ready.
     pub awaits_start: bool,
+    /// Whether the metrics need no login on either listener, as when the console has its login only by default.
+    pub has_open_metrics: bool,
     /// Whether the metrics listener names topics and groups although the console has a login.
     pub(crate) are_metrics_public: bool,
     /// `ui.allow.event.actions`.
@@ -85,7 +87,7 @@ static SETTINGS: Table<ConsoleConfig> = Table::new(|| vec![
         "whether ui.metrics.listen serves the series that name topics and groups although the console has a login"),
     Row::new("ui.login", choice_in_any_case(&[("auto", None), ("true", Some(true)), ("false", Some(false))]).verbatim(),
         "auto", field!(login),
-        "whether the web console requires a user of the cluster and applies that user's ACLs; auto turns it on if this process's broker has authentication or an authorizer"),
+        "whether the web console requires a user of the cluster and applies that user's ACLs; auto turns it on if the cluster has logins, or if other machines can reach the console"),
     Row::new(SSL_CERTIFICATE, path("a PEM or PKCS#12 file"), "", field!(certificate),
         "the certificate chain that turns on HTTPS for ui.listen; it is reloaded when the file changes"),
     Row::new(SSL_KEY, path("a PEM file"), "", field!(key),
@@ -125,6 +127,7 @@ impl Default for ConsoleConfig {
             memory_budget: None,
             login: None,
             awaits_start: false,
+            has_open_metrics: false,
             are_metrics_public: false,
             allows_event_actions: false,
             stuck_time: Duration::ZERO,

@@ -62,6 +62,7 @@ pub(crate) struct Guard {
     watched: Watched,
     login: Option<Arc<Login>>,
     is_tls_required: bool,
+    has_open_metrics: bool,
 }
 
 /// The rights that follow from the way in which a request arrived. Handlers find them among its extensions.
@@ -76,11 +77,15 @@ fn is_probe(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz" | "/problemz")
 }
 
+fn is_metrics(path: &str) -> bool {
+    matches!(path, "/metrics" | "/metrics/kafka")
+}
+
 /// The least role for a path. A path that nobody has listed needs the highest.
 fn required_role(path: &str) -> Role {
     match path {
         _ if is_probe(path) || assets::has(path) || login::PATHS.contains(&path) => Role::Anonymous,
-        "/metrics" | "/metrics/kafka" => Role::Monitor,
+        _ if is_metrics(path) => Role::Monitor,
         _ => api::required_role(path).unwrap_or(Role::Administrator),
     }
 }
@@ -97,12 +102,18 @@ impl Guard {
             watched,
             login: None,
             is_tls_required: false,
+            has_open_metrics: false,
         }
     }
 
     /// Allows the actions on events although other changes may be refused.
     pub(crate) fn allowing(self, event_actions: EventActions) -> Self {
         Self { event_actions, ..self }
+    }
+
+    /// Serves the metrics without a login.
+    pub(crate) fn with_open_metrics(self, has_open_metrics: bool) -> Self {
+        Self { has_open_metrics, ..self }
     }
 
     /// Requires a login, and TLS for everything but health checks.
@@ -159,6 +170,9 @@ impl Guard {
             return Err((StatusCode::UPGRADE_REQUIRED, "this console requires TLS; use https://\n").into_response());
         }
         let Some(login) = &self.login else { return Ok(self.watched.clone()) };
+        if self.has_open_metrics && is_metrics(path) {
+            return Ok(self.watched.seen_by(Viewer::Unrestricted));
+        }
         let required = required_role(path);
         if required == Role::Anonymous {
             return Ok(self.watched.seen_by(Viewer::Anonymous));

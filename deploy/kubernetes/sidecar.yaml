@@ -2,7 +2,11 @@
 # can reach the broker. `shared-broker.yaml` has one broker for several pods.
 #
 #   kubectl create secret generic order-database --from-literal=url=postgresql://order:secret@order-db:5432/order
+#   kubectl create secret generic order-kafka --from-literal=password="$(openssl rand -hex 24)"
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
+#
+# With only `url`, its role needs REPLICATION. To keep that right from the service, add the key `replication-url` with a
+# login that has nothing else.
 #
 # To rotate a database password without restarting pillion, give it a URL without one, and add the key `pgpass` with
 # `*:*:*:USER:PASSWORD` to the database's secret.
@@ -66,7 +70,14 @@ spec:
           # Settings are variables rather than flags, so that commands under `kubectl exec` have them too.
           env:
             - { name: PILLION_LOG_DIRS, value: "/var/lib/pillion" }
-            - { name: PILLION_LISTEN, value: "127.0.0.1:9092" }
+            # The service's Kafka client logs in as `order`, which may do everything.
+            - { name: PILLION_LISTEN, value: "SASL_PLAINTEXT://127.0.0.1:9092" }
+            - { name: PILLION_SASL_ENABLED_MECHANISMS, value: "PLAIN" }
+            - name: ORDER_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: order-kafka, key: password }
+            - name: PILLION_LISTENER_NAME_SASL_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG
+              value: 'org.apache.kafka.common.security.plain.PlainLoginModule required user_order="$(ORDER_PASSWORD)";'
             # Creates the table, publication and slot. If the role lacks the privileges, run `pillion outbox init` once.
             - { name: PILLION_AUTO_INIT, value: "true" }
             # A row that cannot be published goes to the topic outbox.dead-letter, and the later rows continue.
@@ -74,7 +85,9 @@ spec:
             # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             # Probes and Prometheus reach only health and metrics, by the pod's IP address. The web console shows records,
-            # so it stays on the pod's loopback: kubectl port-forward order-0 9180
+            # so it stays on the pod's loopback: kubectl port-forward order-0 9180, and for a link that logs you in,
+            # kubectl exec order-0 -c pillion -- pillion console
+            - { name: PILLION_UI_METRICS_PUBLIC, value: "true" }
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
             - { name: PILLION_UI_ALLOWED_HOSTS, value: "localhost" }
             # Only pod 0 runs a broker. If its start fails, pillion responds to the startup probe before it exits.
@@ -84,6 +97,9 @@ spec:
             - name: PILLION_POSTGRES
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
+            - name: PILLION_POSTGRES_REPLICATION_URL
+              valueFrom:
+                secretKeyRef: { name: order-database, key: replication-url, optional: true }
             - { name: PGPASSFILE, value: /etc/pillion-postgres/pgpass }
             - { name: OTEL_EXPORTER_OTLP_ENDPOINT, value: "http://otel-collector.observability:4317" }
           ports:
@@ -119,6 +135,12 @@ spec:
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
             - { name: KAFKA_BOOTSTRAP_SERVERS, value: "127.0.0.1:9092" }
+            - { name: KAFKA_SECURITY_PROTOCOL, value: "SASL_PLAINTEXT" }
+            - { name: KAFKA_SASL_MECHANISM, value: "PLAIN" }
+            - { name: KAFKA_SASL_USERNAME, value: "order" }
+            - name: KAFKA_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: order-kafka, key: password }
             - { name: HTTP_LISTEN, value: "0.0.0.0:8080" }
             - { name: OTEL_EXPORTER_OTLP_ENDPOINT, value: "http://otel-collector.observability:4317" }
           ports:

@@ -34,6 +34,8 @@ x-pillion: &pillion
     <<: *tracing
     PILLION_CONFIG: /etc/pillion.toml
     PILLION_DATA_DIR: /var/lib/pillion
+    # This example has no logins: every container of its network can read and send events.
+    PILLION_UI_LOGIN: "false"
     PILLION_LISTENERS: PLAINTEXT://0.0.0.0:9092=pillion:9092
     PILLION_UI_LISTEN: 0.0.0.0:9180
     PILLION_UI_ALLOWED_HOSTS: localhost

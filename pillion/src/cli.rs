@@ -17,6 +17,7 @@ mod config;
 mod configured;
 mod confirmation;
 mod connectors;
+mod console;
 mod consume;
 mod dead_letter;
 mod demo;
@@ -138,6 +139,7 @@ enum Command {
     Quota(quota::Arguments),
     Log(log::Arguments),
     Status(status::Arguments),
+    Console(console::Arguments),
     #[command(alias = "profiles")]
     Profile(profile::Arguments),
     Config(Box<config::Arguments>),
@@ -222,6 +224,7 @@ impl CommandLine {
             Command::Quota(arguments) => arguments.execute(),
             Command::Log(arguments) => arguments.execute(),
             Command::Status(arguments) => arguments.execute(),
+            Command::Console(arguments) => arguments.execute(),
             Command::Profile(arguments) => arguments.execute(),
             Command::Config(arguments) => arguments.execute(),
             Command::Bench(arguments) => arguments.execute(),

@@ -9,6 +9,7 @@
 //! Invariant: whatever is wrong is reported in one go, each problem with the place it comes from, and nothing starts.
 
 mod address;
+mod closed;
 mod connectors;
 mod debezium;
 mod derived;

@@ -21,6 +21,7 @@ mod embedded_postgres;
 mod failures;
 mod http_exchange;
 mod initial_topics;
+mod local_login;
 mod own_broker;
 mod pruning;
 mod reloading;

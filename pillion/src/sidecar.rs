@@ -9,6 +9,7 @@
 //! of the member ends the process.
 
 mod idle;
+mod logins;
 mod memory;
 mod parts;
 mod work;
@@ -19,8 +20,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
+use anyhow::{Context, Result, anyhow};
+use pillion_broker::{Broker, BrokerConfig, RunningBroker};
 use pillion_cdc::schedule::is_awaited_by_timers;
 use pillion_cdc::subscription::SubscriptionStatus;
 use pillion_cdc::{ConnectorError, StartError};
@@ -36,10 +37,14 @@ use crate::arbiter::PostgresArbiter;
 use crate::backups::empty::Guard;
 use crate::backups::{BackupState, Backups, Slots};
 use crate::config::redaction::escaped;
-use crate::config::{self, Configuration, Connector, Subscription};
+use crate::config::{Configuration, Connector, Subscription};
 use crate::pruning::Pruning;
 use crate::reloading::{Reloading, Reread};
 use crate::{backups, failures, initial_topics, own_broker, source_checks};
+
+use logins::Logins;
+pub(crate) use logins::{ConsoleLogin, console_login};
+use rustix::fs::Mode;
 
 const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -56,6 +61,8 @@ pub(crate) struct Sidecar {
     data_directory: Option<DataDirectory>,
     /// The tasks that serve the broker itself.
     tasks: Vec<AbortOnDropHandle<()>>,
+    /// Commands use the local credential only while its file is open.
+    local_login: Option<std::fs::File>,
 }
 
 /// The broker's data directory, for messages.
@@ -70,6 +77,7 @@ struct Starting {
     configuration: Configuration,
     watched: Watched,
     backup_memory: pillion_backup::Reservation,
+    logins: Option<Logins>,
 }
 
 impl Starting {
@@ -80,7 +88,10 @@ impl Starting {
         for warning in &configuration.warnings {
             tracing::warn!("{warning}");
         }
-        let has_login = has_login(&configuration)?;
+        let login = console_login(&configuration)?;
+        if let Some(broker) = &mut configuration.broker {
+            broker.needs_internal_listener = login != ConsoleLogin::Off;
+        }
         let backup_memory =
             pillion_backup::Reservation::of(configuration.broker.as_ref().and_then(|it| it.memory_budget().bytes()));
         if let (Some(broker), Some(_)) = (&mut configuration.broker, &configuration.backup.destination) {
@@ -88,7 +99,8 @@ impl Starting {
         }
         let config = &mut configuration.console;
         config.check_certificate()?;
-        config.login = Some(has_login);
+        config.login = Some(login != ConsoleLogin::Off);
+        config.has_open_metrics = login == ConsoleLogin::Implied;
         config.awaits_start = true;
         config.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
         if let Some(budget) = config.memory_budget {
@@ -100,7 +112,8 @@ impl Starting {
             configuration.connectors.iter().map(|it| StartCondition::of_connector(it.name(), &it.handle()));
         let subscriptions = configuration.subscriptions.iter().map(|it| StartCondition::of_subscription(&it.config));
         watched.set_start_conditions(connectors.chain(subscriptions));
-        Ok((Self { configuration, watched, backup_memory }, console))
+        let logins = Logins::new(&configuration, console.as_ref());
+        Ok((Self { configuration, watched, backup_memory, logins }, console))
     }
 
     /// Waits until the data directory may be opened. It may be dropped at any point.
@@ -150,23 +163,11 @@ impl Sidecar {
     }
 
     async fn start_admitted(starting: Starting, guard: Option<Guard>, held: &[Name]) -> Result<Self> {
-        let Starting { mut configuration, watched, backup_memory } = starting;
+        let Starting { mut configuration, watched, backup_memory, logins } = starting;
         let backups = backups::Prepared::new(&mut configuration, backup_memory)?;
         initial_topics::create(&configuration).await?;
         let data_directory = configuration.broker.as_ref().map(DataDirectory::of);
-        let broker = match configuration.broker.take() {
-            Some(config) => {
-                watched.broker_is_coming();
-                Some(match configuration.arbiter.take().map(|url| PostgresArbiter::of_member(url, &config)) {
-                    Some(arbiter) => Broker::start_member(config, Arc::new(arbiter)).await?,
-                    None => Broker::start(config).await?,
-                })
-            }
-            None => None,
-        };
-        for (name, address) in broker.iter().flat_map(|broker| broker.addresses()) {
-            tracing::info!(listener = name, %address, "broker is listening");
-        }
+        let (broker, local_login) = start_broker(&mut configuration, &watched, logins).await?.unzip();
         let is_on_hold = backups.as_ref().is_some_and(backups::Prepared::is_on_hold);
         let (mut own_backups, mut tasks) = (None, Vec::new());
         let state = backups.as_ref().and_then(backups::Prepared::state);
@@ -203,7 +204,17 @@ impl Sidecar {
         watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
-        Ok(Self { broker, parts, backups: own_backups, is_on_hold, watched, console: None, data_directory, tasks })
+        Ok(Self {
+            broker,
+            parts,
+            backups: own_backups,
+            is_on_hold,
+            watched,
+            console: None,
+            data_directory,
+            tasks,
+            local_login: local_login.flatten(),
+        })
     }
 
     /// Address of the broker's first listener, connectable from this machine.
@@ -281,7 +292,13 @@ impl Sidecar {
         parts.extend(self.backups.as_ref().map(|backups| ("Backups", backups.destination.clone())));
         parts.sort();
         let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
-        let rows = rows.chain([("Replica set", replica_set)]).filter_map(|(name, value)| Some((name, value?)));
+        let login = self
+            .local_login
+            .is_some()
+            .then(|| "`pillion console`; for a Kafka client, `pillion add client`".to_owned());
+        let rows = rows
+            .chain([("Log in with", login), ("Replica set", replica_set)])
+            .filter_map(|(name, value)| Some((name, value?)));
         let lines: String =
             rows.chain(parts).map(|(name, value)| format!("  {name:16}{}\n", escaped(&value))).collect();
         telemetry::write_stderr(&format!("\npillion {version} started. Press Ctrl-C to stop it.\n{lines}"));
@@ -349,38 +366,27 @@ fn introduce_peers(connectors: &[Connector]) {
     }
 }
 
-/// Whether the console requires a login.
-///
-/// # Errors
-/// When `ui.login=true`, but nothing could check a password.
-pub(crate) fn has_login(configuration: &Configuration) -> Result<bool> {
-    let wanted = configuration.console.login;
-    let Some(broker) = &configuration.broker else {
-        let first = configuration.connectors.first().map(|it| &it.config);
-        let first = first.map(|it| &it.security).or(configuration.subscriptions.first().map(|it| &it.config.security));
-        if wanted == Some(true) && first.is_none_or(|first| first.mechanism().is_none()) {
-            bail!(
-                "ui.login=true needs a cluster that checks passwords; connect to it with PLAIN or SCRAM, or remove ui.login"
-            );
-        }
-        return Ok(wanted == Some(true));
+/// Starts the broker if the configuration has one, and also returns the file of its local credential.
+async fn start_broker(
+    configuration: &mut Configuration,
+    watched: &Watched,
+    logins: Option<Logins>,
+) -> Result<Option<(RunningBroker, Option<std::fs::File>)>> {
+    let Some((config, logins)) = configuration.broker.take().zip(logins) else { return Ok(None) };
+    watched.broker_is_coming();
+    let broker = match configuration.arbiter.take().map(|url| PostgresArbiter::of_member(url, &config)) {
+        Some(arbiter) => Broker::start_member(config, Arc::new(arbiter)).await?,
+        None => Broker::start(config).await?,
     };
-    let has_users = broker.authenticates_clients() || config::has_authorizer(broker);
-    let has_tls = broker.listeners.iter().any(|one| broker.security_protocol(&one.name) == Some(SecurityProtocol::Ssl));
-    match wanted {
-        Some(true) if !has_users && !has_tls => {
-            bail!(
-                "ui.login=true needs a broker with users; add a SASL listener (see docs/security.md), or remove ui.login"
-            )
-        }
-        Some(false) if has_users && configuration.console.listen.is_some() => {
-            tracing::warn!(
-                "ui.login=false: anyone who reaches the console bypasses the broker's authentication and ACLs"
-            );
-        }
-        _ => {}
+    if let Err(refusal) = Box::pin(logins.refuse_lockout(&broker)).await {
+        broker.shutdown().await?;
+        return Err(refusal);
     }
-    Ok(wanted.unwrap_or(has_users))
+    for (name, address) in broker.addresses() {
+        tracing::info!(listener = name, %address, "broker is listening");
+    }
+    let local_login = logins.publish(&broker);
+    Ok(Some((broker, local_login)))
 }
 
 impl DataDirectory {
@@ -407,6 +413,9 @@ impl DataDirectory {
 /// anew by `reread`.
 pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: CancellationToken) -> Result<()> {
     let mut reloading = Reloading::new(reread, configuration.fixed.clone())?;
+    // Backups and temporary files hold records too, and other users must not read them.
+    let mask = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(mask | Mode::RWXO);
     let Some(mut sidecar) = Sidecar::start_unless_stopped(configuration, &stop).await? else { return Ok(()) };
     let mut recorder = sidecar.data_directory.as_ref().map(|directory| failures::Recorder::new(&directory.path));
     let outcome = match sidecar.announce().map(|()| sidecar.print_banner()) {

@@ -104,7 +104,8 @@ def pillion_members(pillion: Path, folder: Path, is_limited: bool = False) -> It
             home.mkdir()
             command = [stack.enter_context(memory_limited(pillion, home)) if is_limited else pillion, "run"]
             command += ["--postgres", postgres.url, "--auto-init", "--cluster", postgres.url]
-            command += ["--data-dir", home / "data", "--listen", cluster.address(node), f"--set=node.id={node}"]
+            command += ["--data-dir", home / "data", f"--listen=PLAINTEXT://{cluster.address(node)}"]
+            command += [f"--set=node.id={node}"]
             command += [f"--set=cluster.listener=127.0.0.1:{peer_port}", "--set=ui.listen=127.0.0.1:0"]
             cluster.nodes[node] = Program(f"pillion node {node}", command, folder / f"node{node}.log")
             stack.callback(cluster.nodes[node].kill)

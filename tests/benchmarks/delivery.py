@@ -67,7 +67,7 @@ class Servers(ExitStack):
     def pillion(self, sender, flags=(), wrapper=None, name: str = "pillion"):
         folder, (port,) = self.directory(name), free_ports(1)
         command = [wrapper or self.program, "run", "--auto-init", "--postgres", sender.url, *flags]
-        command += ["--data-dir", folder / "data", "--listen", f"127.0.0.1:{port}"]
+        command += ["--data-dir", folder / "data", "--listen", f"PLAINTEXT://127.0.0.1:{port}"]
         command += ["--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]
         broker = self.enter_context(Broker("pillion", command, folder, "127.0.0.1", port))
         self.until_streaming(sender, broker, broker)

@@ -59,7 +59,7 @@ def start(servers, urls):
     settings += [f"backup.url={folder}/backups", "backup.interval.ms=5000", "backup.restore=if-empty"]
     settings += ["ui.listen=127.0.0.1:0", "log.min.free.bytes=0"]
     command = [servers.enter_context(memory_limited(program, folder)), "run", *config, "--data-dir", folder / "data"]
-    command += ["--listen", f"127.0.0.1:{port}", *(f"--set={setting}" for setting in settings)]
+    command += ["--listen", f"PLAINTEXT://127.0.0.1:{port}", *(f"--set={setting}" for setting in settings)]
     return servers.enter_context(Broker("pillion", command, folder, "127.0.0.1", port))
 
 

@@ -35,7 +35,7 @@ class Project:
         broker, self.console = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.program = program
         self.command = [stack.enter_context(memory_limited(program, folder)), "run", "--config", file]
-        self.command += ["--listen", broker, "--data-dir", folder / "data"]
+        self.command += ["--listen", f"PLAINTEXT://{broker}", "--data-dir", folder / "data"]
         self.command += [f"--set={it}" for it in (f"ui.listen={self.console}", "log.min.free.bytes=0", *settings)]
 
     def write_file(self, program):

@@ -69,7 +69,8 @@ class Sidecar(ExitStack):
     def start(self, settings):
         self.query("SELECT pg_stat_statements_reset()")
         port, self.console = free_ports(2)
-        command = [self.program, "run", "--auto-init", "--data-dir", self.folder / "data", f"--listen=127.0.0.1:{port}"]
+        command = [self.program, "run", "--auto-init", "--data-dir", self.folder / "data"]
+        command += [f"--listen=PLAINTEXT://127.0.0.1:{port}"]
         command += [
             f"--set={one}" for one in (f"ui.listen=127.0.0.1:{self.console}", "log.min.free.bytes=0", *settings)
         ]

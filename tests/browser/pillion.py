@@ -26,7 +26,7 @@ class Pillion:
         self.directory.chmod(0o755)
         self.log = open(self.directory / "log", "wb")
         command = [
-            self.program, self.command, "--data-dir", str(self.directory / "data"), "--listen", "127.0.0.1:0",
+            self.program, self.command, "--data-dir", str(self.directory / "data"), "--listen", "PLAINTEXT://127.0.0.1:0",
             "--set", "ui.listen=127.0.0.1:0", *self.arguments,
         ]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("OTEL_")}

@@ -66,7 +66,7 @@ class Scene:
         run(setup, {"ORDERS_DATABASE_URL": self.url("orders")})
 
         (port,) = free_ports(1)
-        command = [self.pillion, "run", f"--config={project}", f"--listen=127.0.0.1:{port}"]
+        command = [self.pillion, "run", f"--config={project}", f"--listen=PLAINTEXT://127.0.0.1:{port}"]
         command += [f"--data-dir={self.folder}/data", "--set=ui.listen=none", "--set=log.min.free.bytes=0"]
         environment = {"ORDERS_DATABASE_URL": self.url("orders", "relay")}
         return Broker("pillion", command, self.folder, "127.0.0.1", port, environment)

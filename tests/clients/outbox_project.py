@@ -31,7 +31,8 @@ def running_project(pillion):
             harness.run([pillion, "init", config])
             harness.run([pillion, "setup", config, "--apply"], environment)
             (port,) = harness.free_ports(1)
-            command = [pillion, "run", config, f"--data-dir={folder}/data", f"--listen=127.0.0.1:{port}"]
+            command = [pillion, "run", config, f"--data-dir={folder}/data"]
+            command += [f"--listen=PLAINTEXT://127.0.0.1:{port}"]
             command += [f"--set={setting}" for setting in SETTINGS]
             with harness.Broker("pillion", command, folder, "127.0.0.1", port, environment) as broker:
                 harness.run([pillion, "topic", "create", TOPIC, "-b", broker.address])

@@ -1,5 +1,6 @@
 """The scenarios for the Helm chart, with the file of `pillion init`."""
 
+import base64
 import re
 
 import volumes
@@ -17,7 +18,7 @@ class RemoteClient:
         self.container = container
 
     def pillion(self, command):
-        return self.container.pillion(f"{command} --bootstrap pillion:9092")
+        return self.container.pillion(f"{command} --bootstrap pillion:9092 --command-config /data/client.properties")
 
 
 def install(namespace, postgres, bucket, *options):
@@ -40,7 +41,20 @@ def install(namespace, postgres, bucket, *options):
     sizes = f"--set=storage.size={VOLUME_SIZE},resources.limits.memory={MEMORY},antiAffinity=preferred"
     project = [f"--set-file=config={file}", "--set=envSecret=shop"]
     namespace.helm("install", "pillion", CHART, "--wait", "--timeout=4m", *project, image, sizes, *options)
+    write_login(namespace, Container(namespace, "client", "shell"))
     return RemoteClient(client)
+
+
+def write_login(namespace, shell):
+    """Gives the client pod the login and the CA certificate that the chart has generated."""
+    password, authority = (
+        base64.b64decode(namespace.get("secret/pillion-security", f".data.{key}")).decode()
+        for key in ("password", r"ca\.crt")
+    )
+    settings = "security.protocol=SASL_SSL\nssl.ca.location=/data/ca.crt\n"
+    settings += f"sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password={password}\n"
+    shell.run("tee", "/data/ca.crt", text=authority)
+    shell.run("tee", "/data/client.properties", text=settings)
 
 
 def upgrade(namespace, values):

@@ -80,6 +80,7 @@ def crash_sidecar(namespace):
 
 def sidecar(namespace, postgres, bucket):
     namespace.create_secret("order-database", {"url": postgres.create("orders")})
+    namespace.create_secret("order-kafka", {"password": secrets.token_hex(12)})
     namespace.create_secret("order-backup", backup_variables(bucket))
     namespace.apply(manifest("sidecar.yaml"))
     broker = Container(namespace, "order-0", "pillion")

@@ -102,7 +102,7 @@ def check(earlier_chart: str) -> None:
     expect_policy(had_policy)
 
     print("An update stops at a broken pod, and the next upgrade replaces that pod.")
-    expect("aab", upgrade("image.tag=b"))
+    expect("aab", upgrade("image.tag=b,generateSecurity=true"))
     expect_policy(had_policy)
     expect("aac", upgrade("image.tag=c"))
     finish_update("a", "c")

@@ -31,6 +31,9 @@ refuses() {
 }
 
 accepts single-node
+grep -q 'CLIENT:SASL_SSL' "$directory/single-node.yaml"
+grep -q 'kind: Secret' "$directory/single-node.yaml"
+refuses 'remove listener.security.protocol.map' 'generateSecurity=true,settings.listener\.security\.protocol\.map=CLIENT:PLAINTEXT'
 accepts two-members --set replicas=2,cluster.secret=arbiter
 accepts every-value --values tests/kubernetes/values.yaml
 # Helm reads the numbers of a values file as floats, and would print this one as 1.073741824e+09.
@@ -67,7 +70,9 @@ grep -q '"min.insync.replicas" = 2$' "$directory/project-and-values.yaml"
 
 sed $'1s/^/\xef\xbb\xbf/; s/$/\r/' $project >"$directory/windows.toml"
 accepts windows --set-file "config=$directory/windows.toml" --set envSecret=shop
-cmp "$directory/project.yaml" "$directory/windows.yaml"
+# Each rendering has new keys and a new password.
+without_secrets() { grep -Ev '^  (ca.crt|tls.crt|tls.key|password|users.txt):' "$directory/$1.yaml"; }
+cmp <(without_secrets project) <(without_secrets windows)
 
 cat - $project >"$directory/variables.toml" <<'TOML'
 # helm install pillion --set envSecret=shop

@@ -12,7 +12,6 @@ settings:
   log.retention.bytes: 1073741824
   listener.security.protocol.map: CLIENT:SASL_SSL
   sasl.enabled.mechanisms: [SCRAM-SHA-512]
-  cluster.security.protocol: SSL
   ssl.keystore.location: /etc/pillion-tls/tls.crt
   ssl.keystore.key.location: /etc/pillion-tls/tls.key
   ssl.truststore.location: /etc/pillion-tls/ca.crt

@@ -117,7 +117,8 @@ class Service:
         self.broker, self.console = addresses(2)
         self.query(f"CREATE TABLE accounts AS SELECT generate_series(0, {KEYS - 1}) AS key, 0 AS version")
         run([program, "outbox", "init", "--apply", "--postgres", self.url])
-        command = [program, "run", "--postgres", self.url, "--listen", self.broker, "--data-dir", folder / "data"]
+        command = [program, "run", "--postgres", self.url, f"--listen=PLAINTEXT://{self.broker}"]
+        command += ["--data-dir", folder / "data"]
         settings = ["on.gap=recover", f"ui.listen={self.console}", "log.min.free.bytes=0"]
         settings += [f"backup.url={folder}/backups", "backup.interval.ms=10000"]
         command += [f"--set={setting}" for setting in settings]

@@ -13,6 +13,7 @@ from network import Host, Network
 
 SETTINGS = {
     "ui.listen": "0.0.0.0:9180",
+    "ui.login": "false",
     "log.min.free.bytes": 0,
     # Small segments make truncation, copying and compaction cross segment boundaries.
     "log.segment.bytes": 65536,
@@ -31,7 +32,8 @@ class Member:
         self.node_id, self.host = node_id, host
         self.data, self.log = folder / host.name, folder / f"{host.name}.log"
         self.command = [*command, f"--set=node.id={node_id}", f"--data-dir={self.data}"]
-        self.command += [f"--listen={host.address}:9092", f"--set=cluster.listener={host.address}:9093"]
+        self.command += [f"--listen=PLAINTEXT://{host.address}:9092"]
+        self.command += [f"--set=cluster.listener={host.address}:9093"]
         # The exits that the harness did not cause, and those that failed.
         self.crashes: list[str] = []
         self.older_copy = self.data.with_suffix(".older")

@@ -1,7 +1,8 @@
 """Replaces release 0.5.0 or a later one with this build under load, on one node and on a replica set.
 
 The configuration file and the restricted database roles are those that the earlier release set up. With --project, they come
-from its `pillion init` and `pillion setup`, and this build's SQL and worker are then deployed under the same load.
+from its `pillion init` and `pillion setup`. This build then starts with two logins and migrates the SQL by itself, and
+its worker is deployed under the same load.
 """
 
 import argparse
@@ -42,6 +43,12 @@ cluster.postgres = "{url}"
 cluster.session.timeout.ms = 10000
 replica.lag.time.max.ms = 10000
 """
+# The changelog names the first. The others have the new login.
+CHANGED_SETTINGS = {
+    "connector.billing.message.prefix",
+    "connector.billing.postgres.url",
+    "subscription.billing.postgres.url",
+}
 BAD_ROW = """
 INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order line', 'bad', 'Added', '{"number": 1}')
 """
@@ -87,7 +94,7 @@ class Upgrade:
     """Sets up the earlier release, and starts it with the service."""
 
     def __init__(self, before: str, size: int, is_project: bool, folder: Path, processes: ExitStack) -> None:
-        self.folder, self.postgres = folder, Postgres(folder)
+        self.folder, self.postgres, self.is_project = folder, Postgres(folder), is_project
         processes.callback(self.postgres.stop)
         ports = free_ports(3 * size)
         self.nodes = [Node(folder, number + 1, ports[number::size], size > 1) for number in range(size)]
@@ -118,17 +125,16 @@ class Upgrade:
     def _set_up_project(self, before: str, settings: str) -> None:
         run([before, "init", "billing", f"--config={self.file}"])
         self.file.write_text(settings + self.file.read_text())
-        self._run_setup(before)
+        self.postgres.query("CREATE ROLE billing LOGIN; ALTER DATABASE postgres OWNER TO billing")
+        setup = [before, "setup", *self.nodes[0].flags, "--role=relay", "--worker-role=worker", "--apply"]
+        if len(self.nodes) > 1:
+            setup.append(f"--set=cluster.postgres={self.postgres.url}")
+        os.environ.pop("PILLION_POSTGRES_REPLICATION_URL", None)
+        run(setup, {"BILLING_DATABASE_URL": self.postgres.url})
         os.environ["BILLING_DATABASE_URL"] = self._url("relay")
         # The service names its tables without a schema.
         for role in ("postgres", "worker"):
             self.postgres.query(f"ALTER ROLE {role} SET search_path = public, pillion")
-
-    def _run_setup(self, program: str) -> None:
-        setup = [program, "setup", *self.nodes[0].flags, "--role=relay", "--worker-role=worker", "--apply"]
-        if len(self.nodes) > 1:
-            setup.append(f"--set=cluster.postgres={self.postgres.url}")
-        run(setup, {"BILLING_DATABASE_URL": self.postgres.url})
 
     def _set_up(self, before: str, settings: str) -> None:
         is_set = len(self.nodes) > 1
@@ -136,11 +142,14 @@ class Upgrade:
         if is_set:
             settings += "outbox.retention.ms = 604800000\n"
         self.file.write_text(settings + WITHOUT_PROJECT.format(url=self._url("relay"), topics=json.dumps(TOPICS)))
-        for line in ("outbox init --scheduled", "subscription init billing --worker-role=worker"):
-            flags = [*self.nodes[0].flags, f"--postgres={self.postgres.url}", "--role=relay", "--apply"]
-            run([before, *line.split(), *flags])
+        self._run_inits(before)
         if is_set:
             self.postgres.query("GRANT CREATE ON SCHEMA public TO relay")
+
+    def _run_inits(self, program: str) -> None:
+        for line in ("outbox init --scheduled", "subscription init billing --worker-role=worker"):
+            flags = [*self.nodes[0].flags, f"--postgres={self.postgres.url}", "--role=relay", "--apply"]
+            run([program, *line.split(), *flags])
 
     def leader(self) -> Node:
         def leads(node: Node) -> bool:
@@ -179,11 +188,16 @@ class Upgrade:
     def replace(self, program: str) -> None:
         """Replaces one node at a time, and the leader last."""
         leader = self.leader()
+        if self.is_project:
+            os.environ["BILLING_DATABASE_URL"] = self._url("billing")
+            os.environ["PILLION_POSTGRES_REPLICATION_URL"] = self._url("relay")
         for node in sorted(self.nodes, key=lambda node: node is leader):
             node.stop()
             self._wait_for_writes()
             node.start(program)
             node.wait_until_ready()
+            if node is leader and not self.is_project:
+                self._run_inits(program)
             self.wait_for_traffic()
         self.replaced_ms = time.time() * 1000
 
@@ -192,19 +206,15 @@ class Upgrade:
 
     def check_settings(self, earlier: dict[str, Any]) -> None:
         current = self.settings()
-        kept = earlier.keys() & current.keys()
+        kept = earlier.keys() & current.keys() - CHANGED_SETTINGS
         if changed := {key: (earlier[key], current[key]) for key in kept if current[key] != earlier[key]}:
             raise Failed(f"the upgrade has changed these settings: {changed}")
         print(f"  all {len(kept)} settings keep their values", flush=True)
 
     def adopt_this_release(self, program: str) -> None:
-        """Deploys this release's SQL and worker."""
-        self._run_setup(program)
-        self.wait_for_traffic()
+        """Deploys this release's worker."""
         run(["env", f"--chdir={self.folder}", program, "generate", "worker", "python", "--force"])
         self.service.deploy_generated_worker(self.folder / "events.py", self.wait_for_traffic)
-        if "functions-outdated" in self.check_problems():
-            raise Failed("this release's SQL does not apply")
         self.service.check_late_handler(self.folder / "events.py")
         print("  an event without a handler waits for it", flush=True)
 
@@ -217,8 +227,7 @@ class Upgrade:
         more = f"SELECT 1 FROM outbox HAVING count(*) > {count} + 20"
         wait_for("rows while the node is down", lambda: self.postgres.query(more))
 
-    def check_problems(self) -> set[str]:
-        """Returns the codes of the warnings."""
+    def check_problems(self) -> None:
         codes = set()
         for node in self.nodes:
             reports = [*json.loads(node.command("doctor --json")), json.loads(node.command("status --json"))]
@@ -227,7 +236,6 @@ class Upgrade:
                 raise Failed(f"node {node.node_id} has a critical problem: {problems}")
             codes |= {problem["code"] for problem in problems}
         print(f"  the warnings are {sorted(codes)}")
-        return codes
 
     def check_letter(self) -> None:
         letters = self.open_letters()

@@ -23,6 +23,7 @@ mod server;
 mod source;
 mod trust;
 mod trust_store;
+mod unverified;
 mod verifier;
 
 pub use certificate::CertificateInfo;
@@ -35,6 +36,7 @@ pub use server::{ClientAuth, ReloadingServerConfig, ServerSettings};
 pub use source::Source;
 pub use trust::Trust;
 pub use trust_store::TrustStore;
+pub use unverified::{server_with_new_key, unverifying_client};
 pub use verifier::Verifier;
 
 #[cfg(test)]

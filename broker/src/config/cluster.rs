@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use pillion_settings::{Parser, Table, boolean, choice_in_any_case, field, number, text};
+use pillion_settings::{Parser, Table, boolean, field, number, text};
 
 use super::{BrokerConfig, ConfigError, Durability, ListenerConfig, Setting};
 
-/// The peer listener's name, which prefixes its TLS settings: `listener.name.cluster.ssl.keystore.location`.
+/// The peer listener's name.
 pub(crate) const PEER_LISTENER: &str = "CLUSTER";
 const FLOOR: &str = "min.insync.replicas";
 
@@ -21,8 +21,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) listener: String,
     /// `cluster.advertised.listener`.
     pub(crate) advertised: Option<String>,
-    /// Whether `cluster.security.protocol` is SSL.
-    pub(crate) uses_tls: bool,
     /// `cluster.session.timeout.ms`.
     pub(crate) session_timeout: Duration,
     /// `replica.lag.time.max.ms`.
@@ -111,9 +109,6 @@ pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| vec![
         "127.0.0.1:9093", field!(cluster.listener), "the address on which a member listens for the other members"),
     Setting::new("cluster.advertised.listener", text("HOST or HOST:PORT, or empty for the address of cluster.listener").matching(is_address).or_none(""),
         "", field!(cluster.advertised), "the address at which the other members reach this one"),
-    Setting::new("cluster.security.protocol", choice_in_any_case(&[("PLAINTEXT", false), ("SSL", true)]),
-        "PLAINTEXT", field!(cluster.uses_tls),
-        "whether members encrypt their connections, with the key store and trust store of the ssl.* settings or of listener.name.cluster.ssl.*"),
     Setting::new("cluster.session.timeout.ms", timeout(), "3000", field!(cluster.session_timeout),
         "how long the leader may be silent before another member takes over"),
     Setting::new("replica.lag.time.max.ms", timeout(), "3000", field!(cluster.lag_time_max),

@@ -30,7 +30,7 @@ pub(crate) struct Settings {
     pub(crate) has_lost_row: bool,
     /// The security settings that restrict clients, in words.
     pub(crate) protections: BTreeSet<String>,
-    /// Whether `cluster.security.protocol` is SSL.
+    /// Whether the member offers TLS. One of release 0.5.0 may not, and the others follow it during an upgrade.
     pub(crate) uses_tls: bool,
     /// `cluster.size`. The leader's value applies.
     pub(crate) size: usize,

@@ -77,6 +77,8 @@ pub(crate) struct Metrics {
     pub(crate) authentications: Counter,
     /// Failed TLS handshakes and SASL exchanges.
     pub(crate) authentication_failures: Counter,
+    /// The address of the last client that sent a request without logging in, and the time.
+    pub(crate) last_client_without_login: parking_lot::Mutex<Option<(std::net::IpAddr, std::time::Instant)>>,
     /// Records appended to any partition.
     pub(crate) appended_records: Counter,
     /// Bytes of the batches they came in.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use pillion_tls::ReloadingClientConfig;
+use rustls::ClientConfig;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -24,13 +24,13 @@ pub(crate) struct Endpoint {
     pub(crate) address: String,
     /// This side's credentials.
     pub(crate) credentials: Credentials,
-    pub(crate) tls: Option<Arc<ReloadingClientConfig>>,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Endpoint {
     pub(super) async fn connect(&self) -> Result<Connection, PeerError> {
         let connect = |tls| handshake::connect(&self.address, self.node_id, &self.credentials, tls);
-        match connect(self.tls.as_ref().map(|tls| tls.current())).await {
+        match connect(self.tls.clone()).await {
             Err(PeerError::TlsMismatch) if self.tls.is_some() && self.credentials.allows_plaintext() => {
                 connect(None).await
             }

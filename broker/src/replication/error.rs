@@ -20,9 +20,9 @@ pub(crate) enum PeerError {
     Malformed,
     #[error("the peer speaks version {0} of the replica set protocol, which this release does not. Upgrade this node")]
     Version(i16),
-    #[error("only one side uses TLS. Set the same cluster.security.protocol on every member")]
+    #[error("only one side uses TLS. Upgrade every member to the same release")]
     TlsMismatch,
-    #[error("the TLS handshake failed: {0}. Check the members' key stores and trust stores")]
+    #[error("the TLS handshake failed: {0}")]
     Tls(io::Error),
     #[error("the peer belongs to another cluster, {0:?}. Check cluster.advertised.listener on every member")]
     OtherCluster(String),

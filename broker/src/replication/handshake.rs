@@ -1,9 +1,9 @@
-//! The start of a connection: greetings, TLS if it is configured, and mutual proof of the set's secret.
+//! The start of a connection: greetings, TLS, and mutual proof of the set's secret.
 //!
 //! The greetings precede TLS, so that both sides can name a mismatch. A proof is an HMAC over the prover's role, both
 //! greetings and the TLS session's exported key, so it cannot be replayed, reflected or relayed into another session.
-//! The listener proves itself only to a caller that has. While a set changes to TLS, a side that has it follows one that
-//! has not.
+//! The listener proves itself only to a caller that has. While a set still has members of a release without TLS,
+//! the others follow them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

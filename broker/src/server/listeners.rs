@@ -50,7 +50,8 @@ impl Listeners {
             security.warn_if_open(bound.listener.bound);
             listeners.push(SecuredListener { bound, security: Arc::clone(security), is_internal: false });
         }
-        if !config.authorization.is_enabled()
+        if !config.needs_internal_listener
+            && !config.authorization.is_enabled()
             && !config.has_listener(|protocol| protocol != SecurityProtocol::Plaintext)
         {
             return Ok(Self { bound: listeners, internal_access: None });

@@ -76,10 +76,10 @@ impl Member {
         config.validate_membership()?;
         config.fit_to_replica_set();
         let security = load_security(&config, LoadedSecurity::load).await?;
-        let tls = load_security(&config, PeerTls::load).await?;
+        let tls = load_security(&config, |_| PeerTls::new()).await?;
         let clients = Listeners::bind(&config, &security).await?;
         let BoundListener { listener, sockets } = listeners::bind(&config.cluster.peer_listener(), None).await?;
-        report::peer_listener(&listener, tls.is_some());
+        report::peer_listener(&listener);
         let for_search = security.clone();
         let search = move || Found::read(disk, &mut config, for_search).map(|found| (found, config));
         let (found, config) = tokio::task::spawn_blocking(search).await.map_err(|_| StartError::RuntimeEnded)??;
@@ -112,7 +112,6 @@ impl Member {
     /// Fits `config` to this member and keeps it for later terms. Returns the keys that wait for a restart.
     pub(super) async fn reload(&self, config: &mut BrokerConfig) -> Vec<&'static str> {
         config.fit_to_replica_set();
-        self.shared.reload_certificate().await;
         self.shared.reloaded.notify_one();
         let _opening = self.shared.opening.lock().await;
         let mut settings = self.shared.settings.lock();
@@ -178,7 +177,7 @@ impl Found {
             stopped_cleanly: self.was_stopped_cleanly || !self.has_data,
             has_lost_row: self.has_lost_row,
             protections: protections(config),
-            uses_tls: config.cluster.uses_tls,
+            uses_tls: true,
             size: config.cluster.size,
             floor: config.floor(),
             elects_uncleanly: config.elects_uncleanly(),

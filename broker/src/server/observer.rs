@@ -129,6 +129,12 @@ impl BrokerObserver {
         Some(self.observed.state.upgrade()?.metrics.damage.healed.get())
     }
 
+    /// The address of the last client that was refused because it did not log in, and the time.
+    #[must_use]
+    pub fn last_client_without_login(&self) -> Option<(std::net::IpAddr, std::time::Instant)> {
+        *self.observed.state.upgrade()?.metrics.last_client_without_login.lock()
+    }
+
     /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.
     #[must_use]
     pub fn authentication(&self) -> Option<AuthenticationSnapshot> {

@@ -67,7 +67,10 @@ pub enum SlotCopyError {
 
 impl From<ControlError> for SlotCopyError {
     fn from(error: ControlError) -> Self {
-        SlotCopyError::Postgres(causes::text(&error))
+        match error {
+            ControlError::Query(error) => error.into(),
+            error => SlotCopyError::Postgres(causes::text(&error)),
+        }
     }
 }
 

@@ -286,11 +286,12 @@ async fn emitted_messages_count_as_rows_when_they_belong_to_a_transaction() {
         Step::from(Message::Emitted { transactional, lsn: Lsn::new(5), prefix, content: content.into() })
     };
     let steps = vec![begin(10), emitted(true, "outbox", "a"), emitted(true, "else", "b"), commit(10)];
-    let running = start(vec![Ok(steps)], &[], |_| {});
+    let turn_on = |config: &mut ConnectorConfig| config.set("message.prefix", "outbox").unwrap();
+    let running = start(vec![Ok(steps)], &[], turn_on);
     running.until(|running| running.confirmed() == Some(11)).await;
     assert_eq!(running.stored(), ["a"]);
 
-    let running = start(vec![Ok(vec![emitted(false, "outbox", "a")])], &[], |_| {});
+    let running = start(vec![Ok(vec![emitted(false, "outbox", "a")])], &[], turn_on);
     let error = running.task.await.unwrap().unwrap_err();
     assert!(pillion_trace_context::causes::text(&error).contains("pass true"), "{error}");
 }

@@ -96,7 +96,8 @@ async fn a_slot_is_created_on_a_publication_of_the_dba_whose_comment_stays() -> 
         assert_eq!(client.query_one(comment, &[]).await?.get::<_, String>(0), "ours");
         assert!(crate::halt(relay.clone(), &Recorder::default()).await?.contains("--adopt-slot"), "it is used now");
         client.batch_execute("create role guest login").await?;
-        assert_says(&relay, Check::Role, Verdict::Warning, "pg_logical_emit_message: guest").await;
+        assert_says(&crate::with_messages(relay), Check::Role, Verdict::Warning, "pg_logical_emit_message: guest")
+            .await;
     }
     Ok(())
 }

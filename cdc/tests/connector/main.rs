@@ -65,6 +65,10 @@ fn config(server: &Server) -> ConnectorConfig {
     config
 }
 
+fn with_messages(config: ConnectorConfig) -> ConnectorConfig {
+    ConnectorConfig { message_prefix: "outbox".to_owned(), ..config }
+}
+
 fn start(connector: impl Into<Connector>, recorder: &Recorder) -> Running {
     let connector = connector.into();
     let cancelled = CancellationToken::new();

@@ -10,7 +10,7 @@ use pillion_cdc::{ConnectorConfig, ConnectorError, Delivery, OnError, SourceMode
 use pillion_test_postgres::Server;
 
 use crate::recorder::Recorder;
-use crate::{config, halt, id, ids, insert, publish_up_to, start, until};
+use crate::{config, halt, id, ids, insert, publish_up_to, start, until, with_messages};
 
 /// A server with table, publication and slot.
 async fn prepared() -> Result<Server> {
@@ -95,7 +95,7 @@ async fn a_message_outside_of_transactions_takes_no_rows_place() -> Result<()> {
     insert(&client, "outbox", 2).await?;
     client.batch_execute("select pg_logical_emit_message(false, 'outbox', '{}'); commit").await?;
     let recorder = Recorder::default();
-    publish_up_to(ConnectorConfig { on_error: OnError::Skip, ..config(&server) }, &recorder, 2).await?;
+    publish_up_to(ConnectorConfig { on_error: OnError::Skip, ..with_messages(config(&server)) }, &recorder, 2).await?;
     assert_eq!(ids(&recorder), [1, 2].map(id));
     Ok(())
 }
@@ -185,9 +185,9 @@ async fn a_start_position_beyond_the_end_of_the_wal_is_refused() -> Result<()> {
 async fn a_second_connector_of_a_database_does_not_publish_an_emitted_message_again() -> Result<()> {
     let server = prepared().await?;
     let (first, second) = (Recorder::default(), Recorder::default());
-    let owner = start(config(&server), &first);
+    let owner = start(with_messages(config(&server)), &first);
     owner.until_streaming().await;
-    let other = ConnectorConfig { slot: "other".to_owned(), ..config(&server) };
+    let other = ConnectorConfig { slot: "other".to_owned(), ..with_messages(config(&server)) };
     let running = start(other.clone(), &second);
     running.until_streaming().await;
     let client = server.connect().await?;

@@ -11,7 +11,7 @@ use crate::{Running, config, id, ids, insert, start, until};
 
 /// A connector that has published row 1.
 async fn started(server: &Server, options: &[(&str, &str)]) -> Result<(Running, Recorder, Client)> {
-    let (mut config, recorder) = (config(server), Recorder::default());
+    let (mut config, recorder) = (crate::with_messages(config(server)), Recorder::default());
     for (name, value) in [("max.row.bytes", "4096")].iter().chain(options) {
         config.set(name, value)?;
     }

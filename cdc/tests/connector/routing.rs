@@ -116,7 +116,7 @@ async fn several_tables_and_a_partitioned_one_share_one_stream() -> Result<()> {
 async fn an_emitted_message_is_a_row_without_a_table() -> Result<()> {
     let server = Server::start().await?;
     let recorder = Recorder::default();
-    let running = start(config(&server), &recorder);
+    let running = start(crate::with_messages(config(&server)), &recorder);
     running.until_streaming().await;
     let mut client = server.connect().await?;
     let emit = "select pg_logical_emit_message(true, 'outbox',

@@ -149,7 +149,7 @@ async fn rows_and_messages_of_one_transaction_keep_their_order() -> Result<()> {
         )
         .await?;
     let recorder = Recorder::default();
-    let mut config = config(&server);
+    let mut config = crate::with_messages(config(&server));
     config.set("table.include.list", "a.outbox,b.outbox")?;
     let running = start(config, &recorder);
     running.until_streaming().await;

@@ -141,6 +141,19 @@ async fn a_certificate_that_is_trusted_lets_both_connections_through() -> Result
 }
 
 #[tokio::test]
+async fn only_a_verified_server_gets_a_password_in_clear_text() -> Result<()> {
+    let encrypted = Encrypted::start().await?;
+    encrypted.admit("host all relay all password").await?;
+    // This address leads to the same machine, but is not a loopback address.
+    for options in ["sslmode=disable", "sslmode=require"] {
+        refusal(&encrypted.config(PASSWORD, "0.0.0.0", options), "the password was not sent").await?;
+    }
+    assert!(!encrypted.server.log().contains("password authentication failed"));
+    encrypted.works("localhost", "hostaddr=0.0.0.0&sslmode=verify-full&sslrootcert={}/authority.crt").await?;
+    encrypted.works("0.0.0.0", "sslmode=require&require_auth=password").await
+}
+
+#[tokio::test]
 async fn a_client_certificate_takes_the_place_of_a_password() -> Result<()> {
     let encrypted = Encrypted::start().await?;
     encrypted.admit("hostssl all relay all cert").await?;

@@ -7,6 +7,7 @@ mod credentials;
 mod routes;
 mod sessions;
 mod throttle;
+mod tickets;
 mod verifier;
 
 use std::net::IpAddr;
@@ -28,6 +29,7 @@ use credentials::Credentials;
 pub(crate) use routes::{PATHS, routes};
 use sessions::Sessions;
 use throttle::Throttle;
+use tickets::Tickets;
 use verifier::Verifier;
 
 /// The time after which every failed login is answered, so that the time reveals nothing about the user.
@@ -40,6 +42,8 @@ pub(crate) enum LoginError {
     Required,
     /// The cluster rejected the name and password.
     Rejected,
+    /// The link of `pillion console` was used before, or is too old.
+    Expired,
     /// Its address has failed too often.
     Throttled,
     /// The password cannot be checked. The cause is logged, because the caller is unknown.
@@ -50,10 +54,14 @@ impl LoginError {
     /// The response to a request with these headers.
     pub(crate) fn response(&self, request: &HeaderMap) -> Response {
         let (status, message) = match self {
-            Self::Required => {
-                (StatusCode::UNAUTHORIZED, "log in with a user of the broker, or use Basic authentication")
-            }
+            Self::Required => (
+                StatusCode::UNAUTHORIZED,
+                "log in with `pillion console` or a user of the broker, or use Basic authentication",
+            ),
             Self::Rejected => (StatusCode::UNAUTHORIZED, "the user name or the password is wrong"),
+            Self::Expired => {
+                (StatusCode::UNAUTHORIZED, "this link was used before or has expired; run `pillion console` again")
+            }
             Self::Throttled => {
                 (StatusCode::TOO_MANY_REQUESTS, "too many failed logins from this address; try again in a few seconds")
             }
@@ -78,13 +86,19 @@ impl LoginError {
 pub(crate) struct Login {
     verifier: Verifier,
     sessions: Mutex<Sessions>,
+    tickets: Mutex<Tickets>,
     throttle: Throttle,
 }
 
 impl Login {
     pub(crate) fn new(watched: &Watched) -> Arc<Self> {
         let throttle = Throttle::new(Instant::now());
-        Arc::new(Self { verifier: Verifier::new(watched.clone()), sessions: Mutex::default(), throttle })
+        Arc::new(Self {
+            verifier: Verifier::new(watched.clone()),
+            sessions: Mutex::default(),
+            tickets: Mutex::default(),
+            throttle,
+        })
     }
 
     /// The user of a request, by its session or else its Basic credentials.
@@ -110,6 +124,15 @@ impl Login {
         let user = self.attempt(&credentials, host).await?;
         tracing::info!(user = user.name, %host, "a user logged in to the console");
         self.sessions.lock().start(credentials, Instant::now()).ok_or(LoginError::Unavailable)
+    }
+
+    /// Checks a request's Basic credentials, and returns a ticket with which a browser can start their session.
+    async fn issue_ticket(&self, headers: &HeaderMap, host: IpAddr) -> Result<String, LoginError> {
+        let credentials = Credentials::of_basic_header(headers).ok_or(LoginError::Required)?;
+        self.attempt(&credentials, host).await?;
+        let ticket = sessions::new_token().ok_or(LoginError::Unavailable)?;
+        self.tickets.lock().add(&ticket, credentials, Instant::now());
+        Ok(ticket)
     }
 
     /// Checks a password that may be a guess. The attempt is charged first and refunded on success, so

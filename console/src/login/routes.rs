@@ -12,19 +12,30 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use serde_json::json;
 
-use super::Login;
 use super::credentials::{Credentials, session_cookie, session_token};
+use super::{Login, LoginError};
 use crate::transport::Peer;
 
-/// The paths of these routes. They need no login, and a read-only console serves them too.
-pub(crate) const PATHS: [&str; 2] = ["/api/login", "/api/logout"];
+/// The paths of these routes. They check credentials by themselves, and a read-only console serves them too.
+pub(crate) const PATHS: [&str; 3] = ["/api/login", "/api/logout", "/api/login-link"];
 
 const BODY_BYTES_MAX: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
+#[derive(serde::Deserialize)]
+#[serde(untagged)]
+enum Proof {
+    Password(Credentials),
+    Ticket { ticket: String },
+}
+
 pub(crate) fn routes(login: Arc<Login>) -> Router {
-    let [log_in_path, log_out_path] = PATHS;
-    Router::new().route(log_in_path, post(log_in)).route(log_out_path, post(log_out)).with_state(login)
+    let [log_in_path, log_out_path, link_path] = PATHS;
+    Router::new()
+        .route(log_in_path, post(log_in))
+        .route(log_out_path, post(log_out))
+        .route(link_path, post(link))
+        .with_state(login)
 }
 
 async fn log_in(
@@ -35,12 +46,24 @@ async fn log_in(
 ) -> Response {
     let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await.ok().and_then(Result::ok);
     // The parser's error could quote the password.
-    let Some(credentials) = body.and_then(|body| serde_json::from_slice::<Credentials>(&body).ok()) else {
+    let Some(proof) = body.and_then(|body| serde_json::from_slice::<Proof>(&body).ok()) else {
         let error = "expected a JSON object of at most 4 KiB with username and password";
         return (StatusCode::BAD_REQUEST, Json(json!({ "error": error }))).into_response();
     };
+    let credentials = match proof {
+        Proof::Password(credentials) => Some(credentials),
+        Proof::Ticket { ticket } => login.tickets.lock().redeem(&ticket, tokio::time::Instant::now()),
+    };
+    let Some(credentials) = credentials else { return LoginError::Expired.response(&headers) };
     match login.start_session(credentials, peer.host).await {
         Ok(token) => replace_session(&login, &headers, peer, Some(&token)),
+        Err(error) => error.response(&headers),
+    }
+}
+
+async fn link(State(login): State<Arc<Login>>, Extension(peer): Extension<Peer>, headers: HeaderMap) -> Response {
+    match login.issue_ticket(&headers, peer.host).await {
+        Ok(ticket) => Json(json!({ "ticket": ticket })).into_response(),
         Err(error) => error.response(&headers),
     }
 }

@@ -26,6 +26,11 @@ struct Session {
     used: Instant,
 }
 
+/// A random token; `None` if the system has no random numbers.
+pub(super) fn new_token() -> Option<String> {
+    Some(URL_SAFE_NO_PAD.encode(generate::<[u8; 32]>(&SystemRandom::new()).ok()?.expose()))
+}
+
 /// The sessions, oldest first.
 #[derive(Default)]
 pub(super) struct Sessions(Vec<Session>);
@@ -33,7 +38,7 @@ pub(super) struct Sessions(Vec<Session>);
 impl Sessions {
     /// Starts a session, in place of the oldest one if a limit is reached. `None` if the system has no random numbers.
     pub(super) fn start(&mut self, credentials: Credentials, now: Instant) -> Option<String> {
-        let token = URL_SAFE_NO_PAD.encode(generate::<[u8; 32]>(&SystemRandom::new()).ok()?.expose());
+        let token = new_token()?;
         self.expire(now);
         let is_own = |session: &Session| session.credentials.username == credentials.username;
         if self.0.iter().filter(|session| is_own(session)).count() >= SESSIONS_OF_USER_MAX {

@@ -12,6 +12,9 @@ use crate::watched::Watched;
 
 const LOADING_TIME_MAX: Duration = Duration::from_secs(120);
 
+/// The time for which a refused client is reported. A client that is still running tries again much sooner.
+const REFUSAL_TIME: Duration = Duration::from_secs(300);
+
 #[derive(Default)]
 pub(super) struct Facts {
     pub(super) unready: Vec<Unready>,
@@ -24,6 +27,8 @@ pub(super) struct Facts {
     pub(super) aborted_reads: Vec<(String, Arc<str>)>,
     /// The declared topics that could not be created or grown, each with the error.
     pub(super) failed_declarations: Vec<(String, String)>,
+    /// The address of a client that was recently refused because it did not log in.
+    pub(super) refused_client: Option<std::net::IpAddr>,
     pub(super) replica_set: Option<ReplicaSetStatus>,
 }
 
@@ -42,6 +47,10 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
         healed_ranges: broker.healed_ranges().unwrap_or(0),
         aborted_reads: broker.aborted_reads(Instant::now()),
         failed_declarations: broker.failed_declarations(),
+        refused_client: broker
+            .last_client_without_login()
+            .filter(|(_, time)| time.elapsed() < REFUSAL_TIME)
+            .map(|(address, _)| address),
         replica_set: broker.replica_set().map(|set| set.status()),
     })
 }
@@ -82,6 +91,9 @@ pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
     }
     if facts.healed_ranges > 0 {
         problems.push(codes::DAMAGE_HEALED.of(broker, format!("{} since the process started", facts.healed_ranges)));
+    }
+    if let Some(address) = facts.refused_client {
+        problems.push(codes::LOGIN_MISSING.of(broker, format!("it connected from {address}")));
     }
     for (client_id, topic) in &facts.aborted_reads {
         let detail = format!("it reads {topic}");

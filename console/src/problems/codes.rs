@@ -34,6 +34,9 @@ codes! {
         "The broker has been loading for two minutes.", "Read its log.";
     DISK_FULL = "disk-full", Critical, "the disk is full, so produce requests are rejected",
         "Free space is below `log.min.free.bytes`.", "Free some space, or shorten retention.";
+    LOGIN_MISSING = "login-missing", Warning, "a client without a login was refused",
+        "In the last five minutes, a Kafka client sent a request without logging in.",
+        "If the client is yours, run `pillion add client CLIENT --consume TOPIC`, and give it the printed settings.";
     DISK_LOW = "disk-low", Warning, "little disk space is left",
         "Free space is below twice `log.min.free.bytes`.", "Enlarge the volume, or shorten retention.";
     STORAGE_FAILED = "storage-failed", Critical, "its storage has failed",

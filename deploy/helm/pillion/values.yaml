@@ -22,6 +22,10 @@ cluster:
 #   order: { secret: order-database, key: url }
 connectors: {}
 
+# Whether the chart generates a CA, a certificate and the super user `admin` into the Secret NAME-security, and requires
+# TLS and a login of every client. It is true for a new release, unless `settings` has listener.security.protocol.map.
+# Tools that only render the chart would generate other keys each time, so use `tlsSecret`, `env` and `settings` with them.
+generateSecurity: null
 # Any setting of docs/configuration.md. They are stored in a ConfigMap, so pass passwords through `env`.
 #   num.partitions: 6
 #   connector.order.auto.init: true

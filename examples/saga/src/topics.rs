@@ -28,6 +28,12 @@ pub fn client(bootstrap_servers: &str) -> ClientConfig {
         .set("reconnect.backoff.max.ms", "1000")
         // How soon a topic that was deleted and made again is noticed; the default is five minutes.
         .set("topic.metadata.refresh.interval.ms", "5000");
+    // A login, as `pillion run` requires. KAFKA_SASL_USERNAME sets sasl.username, and so on.
+    for key in ["security.protocol", "sasl.mechanism", "sasl.username", "sasl.password"] {
+        if let Ok(value) = std::env::var(format!("KAFKA_{}", key.replace('.', "_").to_uppercase())) {
+            config.set(key, value);
+        }
+    }
     config
 }
 

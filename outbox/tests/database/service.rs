@@ -51,12 +51,14 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
     let functions =
         &functions[functions.find("{types.sql}").unwrap_or(0)..functions.find("-- For pillion only").unwrap_or(0)];
     let template = [
+        "DO $migration$ BEGIN\n",
         include_str!("../../../cdc/src/subscription/migrations/001_events.sql")
             .split_once("-- The events that are waiting for a handler.")
             .unwrap_or_default()
             .1,
         include_str!("../../../cdc/src/subscription/migrations/003_event_types.sql"),
         include_str!("../../../cdc/src/subscription/migrations/004_worker_version.sql"),
+        "END $migration$;\n",
         &functions.replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql")),
         include_str!("../../../cdc/src/subscription/workers.sql"),
     ]

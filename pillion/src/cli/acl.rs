@@ -1,6 +1,6 @@
 //! `pillion acl`: the access control lists of pillion's broker or of any Kafka cluster.
 
-mod permissions;
+pub(super) mod permissions;
 
 use std::io::Write;
 

@@ -2,6 +2,8 @@
 //!
 //! The existing text is never rewritten, so its comments and layout stay.
 
+mod client;
+
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::PathBuf;
@@ -15,11 +17,12 @@ use super::project::{Candidate, FILE, subfolder_advice};
 use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference, section_name};
 use crate::config;
 
-/// Add a service to the project's file
+/// Add a service to the project's file, or give a Kafka client a login
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion add service shipping --receive new-events")]
+  pillion add service shipping --receive new-events
+  pillion add client billing --consume 'outbox.event.*'")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -28,6 +31,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Service(AddService),
+    Client(Box<client::AddClient>),
 }
 
 /// Append a service's connector and subscription to pillion.toml
@@ -70,8 +74,10 @@ enum Receive {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let Command::Service(add) = self.command;
-        add.execute()
+        match self.command {
+            Command::Service(add) => add.execute(),
+            Command::Client(add) => add.execute(),
+        }
     }
 }
 

@@ -15,7 +15,7 @@ Examples:
   pillion broker                          on 127.0.0.1:9092, data in ./pillion-data
   pillion broker --data-dir /var/lib/pillion --listen 127.0.0.1:0
   pillion broker --set num.partitions=3 --set log.durability=async
-  pillion broker --listen 127.0.0.1:9092 --listener DOCKER://0.0.0.0:9094=pillion:9094
+  pillion broker --listen PLAINTEXT://0.0.0.0:9092=pillion:9092   open to the network
   pillion broker --set kafka.environment=true   replace a Kafka image: reads KAFKA_* variables
   pillion broker --cluster URL --set node.id=2  join a replica set; see `pillion cluster --help`
 

@@ -47,11 +47,17 @@ impl ClientFlags {
     }
 
     pub(super) fn resolve(&self) -> Result<Cluster> {
+        Ok(self.resolve_with_process()?.0)
+    }
+
+    /// The cluster, and the process that runs with the same configuration.
+    pub(super) fn resolve_with_process(&self) -> Result<(Cluster, Process)> {
         match self.file.read()? {
             Some((configuration, process)) => {
-                find_cluster(&self.cluster, &configuration, &process, Some(pillion_cdc::DEFAULT_BOOTSTRAP))
+                let default = Some(pillion_cdc::DEFAULT_BOOTSTRAP);
+                Ok((find_cluster(&self.cluster, &configuration, &process, default)?, process))
             }
-            None => self.cluster.resolve(),
+            None => Ok((self.cluster.resolve()?, ConfigurationFlags::default().process())),
         }
     }
 }

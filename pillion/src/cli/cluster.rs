@@ -9,6 +9,7 @@ use pillion_cdc::ConnectorConfig;
 use pillion_client::{Client, ClientConfig, ClientError, ConnectionError};
 
 use super::duration;
+use super::flags::ConfigurationFlags;
 use super::security::profiles::{Profile, Profiles};
 use super::security::{HEADING, SecurityFlags};
 use super::text::escaped;
@@ -88,12 +89,13 @@ impl ClusterFlags {
         if let Some(profile) = of_profile.filter(|_| named.is_none() && std::io::stderr().is_terminal()) {
             writeln!(std::io::stderr(), "Using profile {} ({})", profile.name, escaped(bootstrap))?;
         }
-        let config = ClientConfig {
+        let mut config = ClientConfig {
             bootstrap_servers: config::bootstrap_servers(bootstrap).split(',').map(str::to_owned).collect(),
             security: self.security.read(profile.as_ref(), bootstrap)?,
             request_timeout: self.timeout,
             ..ClientConfig::default()
         };
+        ConfigurationFlags::default().process().log_in(&config.bootstrap_servers, &mut config.security);
         Ok(Cluster { config, profile: of_profile.map(|profile| profile.name.clone()), retries: self.retry })
     }
 }

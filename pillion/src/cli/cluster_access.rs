@@ -83,6 +83,7 @@ impl AccessFlags {
             }
             security::validate(&client)?;
         } else {
+            clusters.for_each(|(servers, security)| _ = process.log_in(servers, security));
             return Ok(());
         }
         let address = self.bootstrap.as_ref().or(address.as_ref()).map(|list| config::bootstrap_servers(list));

@@ -110,8 +110,12 @@ pub(super) fn find_cluster(
     let named = all.connectors.iter().find(|it| it.section.is_some() && process.first_address().is_none());
     let external = plain.into_iter().chain(named).find(|it| !it.uses_own_broker).map(|it| &it.config);
     let own = process.first_address().or(default).map(|address| vec![address.to_owned()]);
-    let Some(servers) = external.map(|it| it.bootstrap_servers.clone()).or(own) else { return flags.resolve() };
-    let Some(mut cluster) = flags.resolve_at(servers)? else { return flags.resolve() };
+    let servers = external.map(|it| it.bootstrap_servers.clone()).or(own);
+    let Some(mut cluster) = servers.map(|servers| flags.resolve_at(servers)).transpose()?.flatten() else {
+        let mut cluster = flags.resolve()?;
+        process.log_in(&cluster.config.bootstrap_servers, &mut cluster.config.security);
+        return Ok(cluster);
+    };
     let client = &mut cluster.config;
     if client.security.protocol() == SecurityConfig::default().protocol() {
         client.security = external.or(all.plain_connector()).map(|it| it.security.clone()).unwrap_or_default();

@@ -162,6 +162,7 @@ impl Arguments {
     fn own(&self) -> Result<Configuration> {
         let mut layers = self.connectors.layers(|_| {});
         layers.ignore_unset_backups();
+        layers.close_by_default();
         Ok(Configuration::read(layers, Parts { broker: true, connector: false })?)
     }
 

@@ -14,13 +14,16 @@ use crate::{sidecar, signals};
 Examples:
   pillion run                                  the project in this folder
   pillion run --data-dir /var/lib/pillion
-  pillion run --listener DOCKER://0.0.0.0:9094=pillion:9094
+  pillion run --listen PLAINTEXT://127.0.0.1:9092   without a login
   pillion run --cluster URL --set node.id=2    see `pillion cluster --help`
   pillion run --postgres URL --auto-init       without a project
 
 Once the broker is ready, its address is the first line on standard output. Ctrl-C and SIGTERM
 stop the connector, then the broker. Set up the databases with `pillion setup` first. For listeners,
 see `pillion broker --help`.
+
+Kafka clients and the web console need a login; see `pillion add client` and `pillion console`.
+Commands in the same folder log in by themselves.
 
 A connector that fails is retried while everything else keeps running. With on.failure=stop, its
 error ends the process.")]
@@ -40,6 +43,7 @@ impl Arguments {
         let Self { broker, replica_set, connector, configuration: flags } = self;
         let read = move || {
             flags.read(Parts { broker: true, connector: true }, |layers| {
+                layers.close_by_default();
                 broker.add_to(layers);
                 replica_set.add_to(layers);
                 connector.add_to(layers);

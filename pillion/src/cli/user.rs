@@ -266,7 +266,7 @@ async fn delete(admin: &Admin, user: &str) -> Result<bool> {
     Ok(true)
 }
 
-async fn find(admin: &Admin, user: &str) -> Result<Option<ScramUser>> {
+pub(super) async fn find(admin: &Admin, user: &str) -> Result<Option<ScramUser>> {
     Ok(admin.describe_scram_users(Some(&[user.to_owned()])).await.map_err(advised)?.pop())
 }
 

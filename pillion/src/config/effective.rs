@@ -34,6 +34,7 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
     let Said { plain, named, subscriptions, of_broker, .. } = layers.said();
     let (process, mut layers) = (super::Process::of(&layers), layers);
     layers.add_default(keys::POSTGRES_URL, NO_DATABASE);
+    layers.close_by_default();
     let configuration = Configuration::read(layers, Parts { broker: true, connector: true })?;
     let broker_values = configuration.broker.as_ref().map(pillion_broker::BrokerConfig::settings).unwrap_or_default();
     let mut effective = Vec::with_capacity(keys::all().len());

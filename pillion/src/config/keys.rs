@@ -120,7 +120,7 @@ pub(crate) const SIDECAR_ORDINAL: &str = "sidecar.ordinal";
 /// Where the broker keeps its data unless told otherwise.
 pub(super) const DEFAULT_DATA_DIR: &str = "pillion-data";
 /// Kafka's port, on this machine only: nobody else gets in until asked.
-pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT://127.0.0.1:9092";
+pub(super) const DEFAULT_LISTENER: &str = "127.0.0.1:9092";
 
 /// Kafka Connect's key for a chain of transforms, which users of Debezium try.
 pub(super) const TRANSFORMS: &str = "transforms";

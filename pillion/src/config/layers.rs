@@ -17,7 +17,9 @@ use super::keys::{self, Part};
 use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::redaction::{self, Secrets};
-use super::{connectors, debezium, derived, kafka, lists, properties, removed, security, subscriptions, values};
+use super::{
+    closed, connectors, debezium, derived, kafka, lists, properties, removed, security, subscriptions, values,
+};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,6 +84,8 @@ pub(super) struct Said {
 #[derive(Debug, Default)]
 pub(crate) struct Layers {
     said: Said,
+    /// Whether the settings are those of `pillion run`.
+    is_production: bool,
     problems: Vec<String>,
     warnings: Vec<String>,
     /// The text of the latest file, to find the line of a key.
@@ -194,6 +198,19 @@ impl Layers {
     /// Adds a value for a key that nobody has said anything about so far.
     pub(crate) fn add_default(&mut self, key: &'static str, value: &str) {
         self.said.plain.entry(key).or_insert_with(|| Setting { value: value.to_owned(), origin: Origin::Default });
+    }
+
+    /// Makes a listener without a protocol require a login, as `pillion run` does.
+    pub(crate) fn close_by_default(&mut self) {
+        self.is_production = true;
+    }
+
+    pub(super) fn listener_context(&self) -> closed::Context {
+        let has_variables = self.value(keys::KAFKA_ENVIRONMENT) == Some("true");
+        closed::Context {
+            is_production: self.is_production,
+            has_kafka_settings: has_variables || !self.kafka_files.is_empty(),
+        }
     }
 
     /// Whether somebody has said anything about a key.

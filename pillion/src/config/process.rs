@@ -9,6 +9,7 @@ use pillion_console::ConsoleConfig;
 
 use super::layers::{Layers, Said};
 use super::{address, file, keys, listeners, security};
+use crate::local_login::LocalLogin;
 
 pub(crate) struct Process {
     /// `None` if the console is off, or has a random port.
@@ -18,6 +19,9 @@ pub(crate) struct Process {
     pub(crate) data_directory: PathBuf,
     /// The configured listeners with a fixed port.
     listeners: Vec<Listener>,
+    /// The credential of the process, if it runs and this user can read it.
+    login: Option<LocalLogin>,
+    console_certificate: Option<String>,
 }
 
 struct Listener {
@@ -38,12 +42,43 @@ impl Process {
             listeners::read(given, said.plain.get(keys::ADVERTISED_LISTENERS), listeners::resolvable_host_name).ok()
         };
         let configured = said.plain.get(keys::LISTENERS).and_then(read).unwrap_or_default().listeners;
+        let data_directory = PathBuf::from(layers.value(keys::LOG_DIRS).unwrap_or(keys::DEFAULT_DATA_DIR));
         Self {
+            login: LocalLogin::find(&data_directory),
+            console_certificate: layers.value("ui.ssl.certificate.location").map(str::to_owned),
             console: console.listen.as_deref().and_then(connectable),
             probes: layers.value("ui.metrics.listen").and_then(connectable),
-            data_directory: layers.value(keys::LOG_DIRS).unwrap_or(keys::DEFAULT_DATA_DIR).into(),
+            data_directory,
             listeners: configured.iter().filter_map(|listener| Listener::of(listener, &said)).collect(),
         }
+    }
+
+    pub(crate) fn local_login(&self) -> Option<&LocalLogin> {
+        self.login.as_ref()
+    }
+
+    /// The address of the running process's console, and the settings that log in there with the local credential.
+    pub(crate) fn local_console(&self) -> Option<(String, SecurityConfig)> {
+        let login = self.login.as_ref()?;
+        let mut security = login.security();
+        if let Some(certificate) = &self.console_certificate {
+            // The certificate is trusted by itself, and need not name the local address.
+            security.set("ssl.truststore.location", certificate).ok()?;
+            security.set("ssl.endpoint.identification.algorithm", "").ok()?;
+        }
+        Some((login.console.as_ref()?.0.clone(), security))
+    }
+
+    /// Gives a client without credentials the local one, if it connects to this process and needs a login there. Its
+    /// connections then go to the internal listener. Returns whether it uses that credential.
+    pub(crate) fn log_in(&self, servers: &[String], security: &mut SecurityConfig) -> bool {
+        let (Some(login), [server]) = (&self.login, servers) else { return false };
+        let has_none = security.protocol() == SecurityConfig::default().protocol();
+        if has_none && login.is_closed && login.listener_at(server).is_some() {
+            *security = login.security();
+            security.redirect(server.clone(), login.address.clone());
+        }
+        login.is_used_by(security)
     }
 
     pub(crate) fn first_address(&self) -> Option<&str> {
@@ -57,6 +92,9 @@ impl Process {
 
     /// Lets a client of one of its listeners bypass the advertised address. Call it after the credentials have been chosen.
     pub(crate) fn redirect(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+        if self.log_in(servers, security) {
+            return;
+        }
         if let Some(listener) = self.listeners.iter().find(|listener| *servers == [listener.address.as_str()]) {
             listener.direct(servers, security);
         }
@@ -65,20 +103,23 @@ impl Process {
     /// Points a client without `bootstrap.servers` at the first listener that it can use. Returns false if there is
     /// none, because it lacks credentials.
     pub(crate) fn direct(&self, servers: &mut Vec<String>, security: &mut SecurityConfig) -> bool {
-        let Some(first) = self.listeners.first() else { return true };
-        if security.protocol() != SecurityConfig::default().protocol() {
-            first.direct(servers, security);
+        let Some(first) = self.listeners.first() else {
+            self.log_in(servers, security);
             return true;
-        }
-        for listener in &self.listeners {
-            if let Some(credentials) = &listener.security {
+        };
+        if security.protocol() == SecurityConfig::default().protocol() {
+            // A configured user comes first, because it is valid on every member of a replica set.
+            let usable = self.listeners.iter().find_map(|listener| Some((listener, listener.security.as_ref()?)));
+            if let Some((_, credentials)) = usable {
                 security.clone_from(credentials);
-                listener.direct(servers, security);
-                return true;
             }
+            usable.map_or(first, |(listener, _)| listener).direct(servers, security);
+            return self.log_in(servers, security) || usable.is_some();
         }
-        first.direct(servers, security);
-        false
+        if !self.login.as_ref().is_some_and(|login| login.is_used_by(security)) {
+            first.direct(servers, security);
+        }
+        true
     }
 }
 
@@ -126,7 +167,7 @@ fn client(protocol: SecurityProtocol, value: Lookup<'_>) -> Option<SecurityConfi
         }
         client.set(keys::SECURITY_PROTOCOL, "SSL").ok()?;
         // The other members of a replica set have other certificates.
-        let is_member = value("cluster.security.protocol").is_some() && value("ssl.truststore.location").is_some();
+        let is_member = value(keys::CLUSTER_POSTGRES).is_some() && value("ssl.truststore.location").is_some();
         let store = if is_member { "truststore" } else { "keystore" };
         for (own, trusted) in
             [("location", "location"), ("password", "password"), ("certificate.chain", "certificates")]

@@ -4,7 +4,7 @@ use super::keys;
 
 const DEFAULTS: &str = "defaults";
 
-const REMOVED: [(&str, &str); 5] = [
+const REMOVED: [(&str, &str); 6] = [
     (
         DEFAULTS,
         "pillion has one set of defaults, which differs from those of 0.3 and 0.4. Take the upgrade steps for earlier releases \
@@ -14,6 +14,11 @@ const REMOVED: [(&str, &str); 5] = [
         "backup.slot.copies",
         "this setting no longer exists, so remove it. If a service sends logical messages or deletes its outbox rows, set \
          on.gap=stop instead, so that every backup keeps a copy of its slot",
+    ),
+    (
+        "cluster.security.protocol",
+        "this setting no longer exists, so remove it, together with any certificates that only the members used. Members \
+         always encrypt their connections. If it was SSL, stop all members for this upgrade",
     ),
     (
         "group.added.partitions.reset",

@@ -34,12 +34,6 @@ fn is_any_secured(protocols: &[(String, SecurityProtocol)]) -> bool {
     protocols.iter().any(|(_, protocol)| *protocol != SecurityProtocol::Plaintext)
 }
 
-/// Whether a replica set's connections are encrypted. A file that says so may leave `cluster.postgres` to a flag, which
-/// commands for the connectors do not get.
-fn has_peer_tls(settings: &Settings) -> bool {
-    settings.get("cluster.security.protocol").is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("SSL"))
-}
-
 /// Whether the broker checks ACLs.
 pub(crate) fn has_authorizer(config: &BrokerConfig) -> bool {
     config.settings().iter().any(|(key, value)| *key == AUTHORIZER && !value.is_empty())
@@ -48,7 +42,7 @@ pub(crate) fn has_authorizer(config: &BrokerConfig) -> bool {
 /// Gives the top-level keys that both have to the broker if it has a secured listener; otherwise they stay the
 /// connectors'. Returns a warning if that takes them from a connector that may have needed them.
 pub(super) fn assign_shared_keys(said: &mut Said) -> Option<String> {
-    if !is_any_secured(&protocols(&said.plain)) && !has_peer_tls(&said.plain) {
+    if !is_any_secured(&protocols(&said.plain)) {
         return None;
     }
     let is_moved =
@@ -118,12 +112,6 @@ impl BrokerSecurity<'_> {
     /// Reports a setting that no listener uses.
     fn check_use(&mut self, key: &str, setting: &Setting, protocols: &[(String, SecurityProtocol)], has_acls: bool) {
         let (name, listener) = (base(key).unwrap_or(key), listener_of(key));
-        // Members prove a secret to each other, and present no client certificates.
-        let suits_peers =
-            name.starts_with("ssl.") && !matches!(name, "ssl.client.auth" | "ssl.principal.mapping.rules");
-        if suits_peers && has_peer_tls(self.plain) && listener.is_none_or(|name| name.eq_ignore_ascii_case("cluster")) {
-            return;
-        }
         let mut affected = protocols.to_vec();
         affected.retain(|(own, _)| listener.is_none_or(|listener| listener.eq_ignore_ascii_case(own)));
         let (is_used, wanted): (fn(SecurityProtocol) -> bool, _) = match name {

@@ -9,6 +9,7 @@ use pillion_client::{NewTopic, SecurityConfig};
 use pillion_console::ConsoleConfig;
 use pillion_trace_context::telemetry;
 
+use super::closed::{self, DefaultLogins};
 use super::connectors::{self, Connector};
 use super::fixed::FixedSettings;
 use super::keys::{self, Part};
@@ -40,6 +41,8 @@ impl Parts {
 pub(crate) struct Configuration {
     /// Present when the command runs a broker.
     pub(crate) broker: Option<BrokerConfig>,
+    /// The protection that this broker has by default.
+    pub(crate) default_logins: DefaultLogins,
     /// `cluster.postgres`. Present when that broker is a member of a replica set.
     pub(crate) arbiter: Option<PostgresUrl>,
     /// That broker's backups.
@@ -73,10 +76,12 @@ impl Configuration {
             layers.ignore_unset_backups();
         }
         let (secrets, initial_topics) = (layers.secrets(), layers.initial_topics().to_vec());
+        let context = layers.listener_context();
         let (said, problems, warnings) = layers.into_parts();
         let fixed = FixedSettings::of(&said, parts);
         let Said { plain, named, subscriptions, of_broker, has_secured_controller } = said;
         let mut reader = Reader { settings: plain, problems, warnings };
+        let default_logins = parts.broker.then(|| closed::apply(&mut reader.settings, context, &mut reader.problems));
         let mut broker = parts.broker.then(|| reader.broker());
         let arbiter = broker.as_ref().and_then(|config| reader.arbiter(config));
         let backup = reader.backup(broker.as_ref().map(|config| &*config.data_directory));
@@ -118,6 +123,7 @@ impl Configuration {
         let warnings = reader.warnings.iter().map(|warning| secrets.message(warning)).collect();
         Ok(Self {
             broker,
+            default_logins: default_logins.unwrap_or_default(),
             arbiter,
             backup,
             connectors,
@@ -144,7 +150,7 @@ impl Configuration {
     }
 }
 
-/// `cluster.postgres`, and the settings with which a command reaches the members. The others are not checked, because a
+/// `cluster.postgres` and `cluster.name`. The other settings are not checked, because a
 /// member's file may be complete only with that member's flags, and on its machine.
 ///
 /// # Errors
@@ -154,17 +160,13 @@ pub(crate) fn replica_set_access(
 ) -> Result<(Option<PostgresUrl>, BrokerConfig), ConfigurationError> {
     layers.ignore_unset_backups();
     let secrets = layers.secrets();
-    let (Said { plain, of_broker, .. }, problems, warnings) = layers.into_parts();
+    let (Said { plain, .. }, problems, warnings) = layers.into_parts();
     let mut reader = Reader { settings: plain, problems, warnings };
     let mut config = BrokerConfig::new(keys::DEFAULT_DATA_DIR, "");
-    let is_needed = |key: &str| {
-        matches!(key, "cluster.name" | "cluster.security.protocol")
-            || keys::listeners::base(key).is_some_and(|name| name.starts_with("ssl."))
-    };
-    for (key, setting) in reader.settings.iter().chain(&of_broker).filter(|(key, _)| is_needed(key)) {
-        if let Err(error) = config.set(key, &setting.value) {
-            reader.problems.push(format!("{error} ({})", setting.origin));
-        }
+    if let Some((key, setting)) = reader.settings.get_key_value("cluster.name")
+        && let Err(error) = config.set(key, &setting.value)
+    {
+        reader.problems.push(format!("{error} ({})", setting.origin));
     }
     let url = reader.arbiter(&config);
     ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use pillion_test_postgres::HeldPort;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -49,7 +50,7 @@ impl Pillion {
     }
 
     /// A `broker` or `run` command line with its own loopback ports and a temporary data directory. It ignores how full
-    /// the machine's disk is.
+    /// the machine's disk is, and its listener needs no login unless the settings say so.
     pub fn server(line: &str) -> Self {
         // The defaults come first, so that the caller's settings take precedence.
         let (command, flags) = line.split_once(' ').unwrap_or((line, ""));
@@ -129,7 +130,9 @@ impl Pillion {
         command.args(&self.arguments).envs(self.variables.iter().cloned());
         command.args(self.bootstrap.iter().flat_map(|address| ["--bootstrap", address]));
         if self.is_server {
-            command.args(["--listen", self.listen.as_deref().unwrap_or("127.0.0.1:0")]);
+            let address = self.listen.as_deref().unwrap_or("127.0.0.1:0");
+            let name = if address.contains("://") { "" } else { "PLAINTEXT://" };
+            command.args(["--listen", &format!("{name}{address}")]);
             command.arg("--data-dir").arg(self.data.as_ref().context("the server has no data directory")?);
         }
         if let Some(directory) = &self.directory {
@@ -227,18 +230,29 @@ impl Running {
         Ok(())
     }
 
-    /// Returns a client command line, such as `topic list`, for this broker.
+    /// Returns a client command line, such as `topic list`, for this broker. It runs in the broker's folder, where it
+    /// finds the local credential of a project.
     pub fn cli(&self, line: &str) -> Pillion {
         Pillion {
+            directory: self.command.directory.clone().filter(|_| self.local_login().is_some()),
             binary: self.command.binary.clone(),
             bootstrap: Some(self.address().to_owned()),
             ..Pillion::new(line)
         }
     }
 
-    /// Sends a GET request to the web console.
+    /// Sends a GET request to the web console, with the local credential if the broker runs in a project's folder.
     pub async fn get(&self, path: &str) -> Result<Answer> {
-        http::get(self.console().await?, path).await
+        let login = self.local_login().map(|login| {
+            let [user, password] = ["username", "password"].map(|key| login[key].as_str().unwrap_or_default());
+            format!("authorization: Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+        });
+        http::send(self.console().await?, "GET", path, login.as_deref().as_slice(), "").await
+    }
+
+    fn local_login(&self) -> Option<Value> {
+        let path = self.command.directory.as_ref()?.join("pillion-data/local-login.json");
+        serde_json::from_slice(&std::fs::read(path).ok()?).ok()
     }
 
     /// Returns the value of a series, written with its labels as in `/metrics`.

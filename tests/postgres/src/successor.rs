@@ -62,8 +62,14 @@ impl Server {
 
     /// Starts a new cluster of the same version with a dump of the database `postgres`.
     pub async fn restore_dump(&self) -> Result<Server> {
+        self.restore_dump_after("").await
+    }
+
+    /// The same, after statements that create the dump's roles.
+    pub async fn restore_dump_after(&self, roles: &str) -> Result<Server> {
         let settings = Vec::from_iter(self.settings.iter().map(String::as_str));
         let copy = Self::create(self.binaries.clone(), &settings).await?;
+        copy.connect().await?.batch_execute(roles).await?;
         let dump = copy.folder.path().join("dump");
         run(Command::new(self.binaries.join("pg_dump"))
             .args(["-Fc", "--no-sync", "-d", &self.url(), "-f"])

@@ -38,7 +38,7 @@ impl Outbox {
     /// Starts the connector and waits until it has stored its first progress.
     async fn connect(&self, flags: &[&str]) -> Result<Program> {
         let connector = Pillion::connector(&self.postgres.url(), self.broker.address()).halting().arg("--auto-init");
-        let program = connector.args(&self.settings).args(flags).spawn()?;
+        let program = connector.set(["message.prefix=outbox"]).args(&self.settings).args(flags).spawn()?;
         program.log_with("replication started").await?;
         if self.settings.iter().any(|setting| setting.contains("polling")) {
             let has_progress = || async {

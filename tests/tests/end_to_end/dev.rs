@@ -208,7 +208,7 @@ async fn the_developers_own_tables_are_left_alone() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_change_of_the_publication_loses_a_deleted_row_or_a_message() -> Result<()> {
-    let dev = Dev::start("").await?;
+    let dev = Dev::start("--set message.prefix=outbox").await?;
     let message = "select pg_logical_emit_message(true, 'outbox', json_build_object(
         'id', gen_random_uuid(), 'aggregatetype', 'order', 'aggregateid', 'm', 'type', 'Placed')::text);";
     for (mistake, fix) in [

@@ -56,7 +56,7 @@ impl Shop {
             command.arg(table).current_dir(&project).envs([("DATABASE_URL", postgres.url())])
         };
         in_project(Pillion::new("setup --apply")).succeed().await?;
-        let pillion = in_project(Pillion::server("run --set num.partitions=3"));
+        let pillion = in_project(Pillion::server("run --set num.partitions=3 --set message.prefix=outbox"));
         // Otherwise the Java and Node.js consumers would create the topic that they should wait for.
         let pillion = pillion.set(["auto.create.topics.enable=false", NULLABLE_HEADER]).start().await?;
         until_streaming(&database, 1).await?;

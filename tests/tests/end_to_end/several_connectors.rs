@@ -100,7 +100,7 @@ async fn an_emitted_message_is_published_once_by_the_connectors_of_its_database(
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
     let command = Pillion::new("cdc").set(["ui.listen=127.0.0.1:0", "topic.creation.default.partitions=1"]);
-    let mut connectors = command.arg("--config").arg(file.path()).spawn()?;
+    let mut connectors = command.set(["message.prefix=outbox"]).arg("--config").arg(file.path()).spawn()?;
     until_streaming(&shop, 3).await?;
 
     let message = r#"{"id": "1", "aggregatetype": "shop", "aggregateid": "message", "type": "Made", "payload": {}}"#;

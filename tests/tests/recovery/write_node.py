@@ -113,7 +113,7 @@ class Node:
     processes: ExitStack
 
     def start(self, *flags: str) -> Program:
-        command = [self.program, "run", "--config=node.toml", f"--listen=127.0.0.1:{self.port}", *flags]
+        command = [self.program, "run", "--config=node.toml", f"--listen=PLAINTEXT://127.0.0.1:{self.port}", *flags]
         command += [f"--set=ui.listen=127.0.0.1:{self.console_port}", "--set=log.retention.check.interval.ms=200"]
         process = Broker("pillion", command, Path.cwd().parent, "127.0.0.1", self.port)
         self.processes.callback(process.kill)

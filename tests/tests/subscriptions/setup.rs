@@ -125,7 +125,8 @@ async fn tables_that_anonymous_roles_can_use_are_reported_with_the_revoke() -> R
     scene.database.batch_execute(grants).await?;
     let (_, _, warning) = scene.command("init billing --apply").output().await?;
     assert!(warning.contains("`REVOKE ALL ON public.received_events FROM PUBLIC`"), "{warning}");
-    let revoke = "REVOKE ALL ON public.outbox, public.received_events, public.scheduled_events FROM PUBLIC, anon";
+    let revoke =
+        "REVOKE ALL ON pillion.notes, public.outbox, public.received_events, public.scheduled_events FROM PUBLIC, anon";
     let (_, _, warning) =
         Pillion::new("outbox init --scheduled --apply --postgres").arg(scene.postgres.url()).output().await?;
     assert!(warning.contains(revoke), "{warning}");

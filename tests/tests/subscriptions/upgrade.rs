@@ -1,99 +1,131 @@
-//! The update of the functions, from the SQL that releases 0.2.0, 0.4.0 and 0.5.0 printed.
+//! Migrations from the SQL that each release printed. Release 0.3.0 has the revision of 0.4.0, and 0.1.0 had no such tables.
 
 use anyhow::Result;
+use pillion_test_kit::Program;
 
 use crate::scene::{Scene, words};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn old_functions_work_and_are_reported_and_updated_beside_a_worker() -> Result<()> {
+const EMPTY: &str = "DROP SCHEMA public CASCADE; DROP SCHEMA IF EXISTS pillion CASCADE;
+    CREATE ROLE worker; CREATE ROLE relay LOGIN REPLICATION; CREATE ROLE billing LOGIN;
+    ALTER DATABASE postgres OWNER TO billing; CREATE SCHEMA public AUTHORIZATION billing;
+    ALTER DEFAULT PRIVILEGES FOR ROLE billing REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
+const RELEASE_0_2: &str = concat!(include_str!("release-0.2.0-outbox.sql"), include_str!("release-0.2.0.sql"));
+const RELEASE_0_4: &str = concat!(include_str!("release-0.4.0-outbox.sql"), include_str!("release-0.4.0.sql"));
+/// The output of `pillion init` and `pillion setup --role relay --worker-role worker --only migration`.
+const RELEASE_0_5: &str = include_str!("release-0.5.0.sql");
+const WAITING: &str = "SELECT payload, attempts, error FROM received_events ORDER BY seq";
+const REVISIONS: &str = "SELECT DISTINCT coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)'), '1')
+    FROM pg_proc WHERE proname IN ('received_events_take', 'received_events_fail', 'received_events_deliver')";
+
+/// A database in which the service has run a release's SQL. The event a1 is failing, and a2 and b1 are waiting.
+async fn released(sql: &str, schema: &str) -> Result<Scene> {
     let scene = Scene::start().await?;
-    let old = include_str!("release-0.2.0.sql");
-    let empty = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; CREATE ROLE worker; CREATE ROLE relay LOGIN";
-    scene.database.batch_execute(&format!("{empty}; {old}")).await?;
-    // This role cannot replace the functions.
-    let url = format!("postgres.url={}", scene.url_of("relay"));
-    let mut running = scene.subscribe(&[&url, "auto.init=true"])?;
-    scene.produce("a1 a2 b1 b2 c1 d1").await?;
-    scene.until_received("a1 a2 b1 b2 c1 d1").await?;
-    running.terminate().await?;
-    assert!(scene.command("status billing").succeed().await?.contains("older revision"));
-    let (worker, take) = (scene.postgres.connect().await?, "SELECT payload FROM received_events_take()");
-    worker
-        .batch_execute("SET ROLE worker; SELECT received_events_fail(1, 'no stock') FROM generate_series(1, 10)")
+    let events = "INSERT INTO received_events (payload, lane, type, topic, partition, record_offset)
+        VALUES ('a1', 1, 'Placed', 'orders', 0, 0), ('a2', 1, 'Placed', 'orders', 0, 1), ('b1', 2, 'Placed', 'orders', 0, 2);
+        SELECT received_events_fail(1, 'no stock') FROM generate_series(1, 10)";
+    scene
+        .database
+        .batch_execute(&format!("{EMPTY}; SET ROLE billing; {sql}; SET search_path = {schema}; {events}"))
         .await?;
-    assert_eq!(words(&worker, &format!("BEGIN; {take}")).await?, "b1");
+    Ok(scene)
+}
 
-    let mut running = scene.subscribe(&["auto.init=true"])?;
-    let revised = "SELECT count(*) FROM pg_proc WHERE prosrc ~ 'revision CONSTANT'";
-    scene.until(revised, "3").await?;
-    running.terminate().await?;
-    let printed = scene.command("init billing").succeed().await?;
-    scene.database.batch_execute(&format!("SET lock_timeout = '10s'; {printed}")).await?;
-    assert!(!scene.command("status billing").succeed().await?.contains("older revision"));
-    assert_eq!(words(&worker, &format!("ROLLBACK; {}", format!("{take};").repeat(5))).await?, "c1 d1 b1 b2");
-    scene.until("SELECT payload, attempts, error FROM received_events ORDER BY seq", "a1 10 no stock a2 0 -").await?;
-
-    // The prefix 99 makes a later revision of any current one.
-    let newer = printed.replace("revision CONSTANT integer := ", "revision CONSTANT integer := 99");
-    scene.database.batch_execute(&newer).await?;
-    assert!(scene.command("init billing --apply").fail().await?.contains("newer version"));
-    let _running = scene.subscribe(&["auto.init=true"])?;
-    scene.produce("e1").await?;
-    scene.until_received("a1 a2 e1").await?;
-    scene.until("SELECT count(*) FROM pg_proc WHERE prosrc ~ 'integer := 99'", "3").await
+fn subscribe_as(scene: &Scene, role: &str) -> Result<Program> {
+    scene.subscribe(&[&format!("postgres.url={}", scene.url_of(role))])
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_without_roles_gives_the_new_objects_to_the_old_owner_and_users() -> Result<()> {
-    let scene = Scene::start().await?;
-    let roles = "DROP SCHEMA public CASCADE; CREATE ROLE worker; CREATE ROLE relay LOGIN; CREATE ROLE billing;
-        CREATE SCHEMA public AUTHORIZATION billing; ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
-    let old = include_str!("release-0.4.0.sql");
-    scene.database.batch_execute(&format!("{roles}; SET ROLE billing; {old}; RESET ROLE")).await?;
-    let _running = scene.subscribe(&[&format!("postgres.url={}", scene.url_of("relay"))])?;
-    scene.produce("a1#1:Viewed a2#2:Placed").await?;
-    scene.until_received("a1 a2").await?;
-    for command in ["redeliver billing --all --yes", "ignore billing --type Viewed"] {
-        assert!(scene.command(command).fail().await?.contains("`pillion subscription init billing --apply`"));
+async fn a_start_migrates_every_release_with_its_waiting_failing_and_scheduled_events() -> Result<()> {
+    for (sql, schema, publication) in [
+        (RELEASE_0_2, "public", "pillion_outbox"),
+        (RELEASE_0_4, "public", "pillion_outbox"),
+        (RELEASE_0_5, "pillion", "pillion_outbox_app"),
+    ] {
+        let scene = released(sql, schema).await?;
+        let schedule = "INSERT INTO scheduled_events (id, aggregatetype, aggregateid, type, payload, deliver_at)
+            VALUES (gen_random_uuid(), 'order', 'c', 'Placed', '7', now() + interval '1 day')";
+        scene.database.batch_execute(schedule).await?;
+        let connector = [
+            format!("postgres.url={}", scene.url_of("billing")),
+            format!("postgres.replication.url={}", scene.url_of("relay")),
+            format!("table.include.list={schema}.outbox"),
+            format!("schedule.table={schema}.scheduled_events"),
+            format!("publication.name={publication}"),
+            "route.topic.replacement=orders".to_owned(),
+        ];
+        let subscription = [&*connector[0], &format!("table={schema}.received_events")];
+        scene
+            .database
+            .batch_execute("RESET ROLE; SELECT pg_create_logical_replication_slot('pillion', 'pgoutput')")
+            .await?;
+        let _running = scene.configured("cdc", &subscription).set(&connector).spawn()?;
+        scene.until(REVISIONS, "6").await?;
+        scene.database.batch_execute("UPDATE scheduled_events SET deliver_at = now()").await?;
+        scene.until(WAITING, "a1 10 no stock a2 0 - b1 0 - 7 0 -").await?;
+
+        let owners = "SELECT relowner::regrole FROM pg_class WHERE relname ~ '^received_events'
+            UNION SELECT proowner::regrole FROM pg_proc WHERE proname ~ '^received_events'";
+        assert_eq!(words(&scene.database, owners).await?, "billing");
+        // The migration counts as a call of `take`, whose workers may have been running.
+        scene.database.batch_execute("SELECT setval('received_events_take_time', 0); SET ROLE worker").await?;
+        scene.database.batch_execute("SELECT received_events_request('{Placed}')").await?;
+        assert_eq!(scene.handle("Placed").await?, "b1 7");
     }
-    scene.command("reset billing --all-topics --to start --forget-ids --execute").succeed().await?;
-    scene.until("SELECT seq FROM received_events ORDER BY seq", "3 4").await?;
-
-    scene.command("init billing --apply").succeed().await?;
-    let owners = "SELECT relowner::regrole FROM pg_class WHERE relname ~ '^received_events'
-        UNION SELECT proowner::regrole FROM pg_proc WHERE proname ~ '^received_events'";
-    assert_eq!(words(&scene.database, owners).await?, "billing");
-    // The update counts as a call of `take`, whose workers may have been running.
-    scene.database.batch_execute("SELECT setval('received_events_take_time', 0)").await?;
-    let worker = scene.postgres.connect().await?;
-    worker.batch_execute("SET ROLE worker; SELECT received_events_request('{Placed}')").await?;
-    assert_eq!(words(&worker, "SELECT payload FROM received_events_take_types('{Placed}')").await?, "a2");
-    scene.produce("a3#3:Viewed").await?;
-    scene.until("SELECT payload FROM received_events_aside ORDER BY seq", "a1 a3").await?;
-
-    // After a rollback to a released worker, pillion returns the events to it.
-    assert_eq!(words(&worker, "BEGIN; SELECT payload FROM received_events_take(); ROLLBACK").await?, "");
-    scene.until_received("a1 a3").await
+    Ok(())
 }
 
-/// The fixture is the output of `pillion init` and `pillion setup --role relay --worker-role worker --only migration`.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tables_of_release_0_5_0_keep_their_events_and_ids_through_an_update() -> Result<()> {
-    let scene = Scene::start().await?;
-    let released = include_str!("release-0.5.0.sql");
-    scene.database.batch_execute(&format!("CREATE ROLE worker; CREATE ROLE relay LOGIN; {released}")).await?;
-    let url = format!("postgres.url={}", scene.url_of("relay"));
-    let _running = scene.subscribe(&[&url, "table=pillion.received_events"])?;
-    let waiting = "SELECT payload FROM pillion.received_events ORDER BY seq";
-    scene.produce("a1#1:Placed a2#2:Placed").await?;
-    scene.until(waiting, "a1 a2").await?;
+async fn a_migration_yields_to_a_lock_and_loses_nothing_when_it_is_killed() -> Result<()> {
+    let scene = released(RELEASE_0_2, "public").await?;
+    let (worker, take) = (scene.postgres.connect().await?, "SELECT payload FROM received_events_take()");
+    assert_eq!(words(&worker, &format!("SET ROLE worker; BEGIN; {take}")).await?, "b1");
+    let holder = scene.postgres.connect().await?;
+    holder
+        .batch_execute(
+            "BEGIN; COMMENT ON FUNCTION received_events_deliver IS NULL; ALTER FUNCTION received_events_deliver COST 1",
+        )
+        .await?;
 
-    let update = scene.command("init billing --apply").set(["subscription.billing.table=pillion.received_events"]);
-    update.succeed().await?;
-    scene.produce("a1#1:Placed a3#3:Placed").await?;
-    scene.until(waiting, "a1 a2 a3").await?;
-    let worker = scene.postgres.connect().await?;
-    worker.batch_execute("SET ROLE worker; SELECT pillion.received_events_request('{Placed}')").await?;
-    assert_eq!(words(&worker, "SELECT payload FROM pillion.received_events_take_types('{Placed}')").await?, "a1");
+    let mut running = subscribe_as(&scene, "billing")?;
+    running.log_with("waits for a lock, and is tried again").await?;
+    assert_eq!(words(&worker, &format!("ROLLBACK; SET statement_timeout = '5s'; BEGIN; {take}")).await?, "b1");
+    scene.until("SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await?;
+    running.kill().await?;
+    scene.until("SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'pillion%'", "0").await?;
+    scene.until(REVISIONS, "1").await?;
+    holder.batch_execute("ROLLBACK").await?;
+
+    // The worker is still handling its event.
+    let _running = subscribe_as(&scene, "billing")?;
+    scene.produce("c1").await?;
+    scene.until(WAITING, "a1 10 no stock a2 0 - b1 0 - c1 0 -").await?;
+    assert_eq!(words(&worker, &format!("COMMIT; {take}; {take}")).await?, "c1");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_login_waits_for_the_command_that_it_names() -> Result<()> {
+    let scene = released(RELEASE_0_4, "public").await?;
+    let running = subscribe_as(&scene, "relay")?;
+    scene.produce("c1").await?;
+    running.log_with("has the SQL of an earlier release").await?;
+    scene.until_received("a1 a2 b1").await?;
+    assert!(running.log().contains("`pillion subscription init billing --apply`"), "{}", running.log());
+    scene.command("init billing --apply").succeed().await?;
+    scene.until_received("a1 a2 b1 c1").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_sql_is_refused_and_kept() -> Result<()> {
+    let scene = Scene::start().await?;
+    let printed = scene.command("init billing").succeed().await?;
+    // The prefix 99 makes a later revision of any current one.
+    scene
+        .database
+        .batch_execute(&printed.replace("revision CONSTANT integer := ", "revision CONSTANT integer := 99"))
+        .await?;
+    assert!(format!("{:?}", scene.database.batch_execute(&printed).await).contains("newer version"));
+    assert!(scene.command("init billing --apply").fail().await?.contains("newer version"));
+    scene.subscribe(&["auto.init=true"])?.log_with("newer version").await?;
+    scene.until("SELECT count(*) FROM pg_proc WHERE prosrc ~ 'integer := 99'", "3").await
 }

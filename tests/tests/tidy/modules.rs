@@ -25,6 +25,7 @@ const ORDERS: &[Order] = &[
             "arbiter",
             "config",
             "own_broker",
+            "local_login",
             "embedded_postgres",
             "child_process",
             "trace_view",

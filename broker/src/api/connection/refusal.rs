@@ -13,6 +13,8 @@ pub(super) enum Refusal {
     Closed,
     /// The client does not use the listener's security protocol.
     WrongProtocol(String),
+    /// The client has sent a request without logging in.
+    NoLogin(String),
     Failed(String),
 }
 
@@ -31,6 +33,10 @@ impl Refusal {
         let (counter, rate, reason) = match self {
             Self::Closed => return,
             Self::WrongProtocol(reason) => {
+                (&broker.metrics.protocol_errors, &resources.accounts.wrong_protocols, reason)
+            }
+            Self::NoLogin(reason) => {
+                *broker.metrics.last_client_without_login.lock() = Some((session.peer.ip(), std::time::Instant::now()));
                 (&broker.metrics.protocol_errors, &resources.accounts.wrong_protocols, reason)
             }
             Self::Failed(reason) => {

@@ -133,9 +133,10 @@ impl Sasl {
             (SaslAuthenticateRequest::KEY | ApiVersionsRequest::KEY, _) => {}
             _ if expects_token => {}
             _ => {
-                return Err(Refusal::WrongProtocol(format!(
+                return Err(Refusal::NoLogin(format!(
                     "the listener requires SASL, but the client sent {} without logging in; set its \
-                     security.protocol to SASL_PLAINTEXT or SASL_SSL",
+                     security.protocol to SASL_PLAINTEXT or SASL_SSL. `pillion add client NAME --consume TOPIC` gives it \
+                     a user and prints its settings",
                     request.api.name
                 )));
             }

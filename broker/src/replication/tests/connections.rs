@@ -1,7 +1,5 @@
 //! Framing, authentication and TLS.
 
-use pillion_tls::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
-use rustls::pki_types::PrivateKeyDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -21,16 +19,9 @@ async fn refusal(endpoint: Endpoint) -> PeerError {
     error.cause
 }
 
-/// A server with a new self-signed certificate for `host`, and a client that trusts it.
-fn tls(host: &str) -> (Option<Arc<ServerConfig>>, Option<Arc<ReloadingClientConfig>>) {
-    let certified = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
-    let (certificate, key) = (certified.cert.der().clone(), certified.signing_key.serialize_der());
-    let protocols = pillion_tls::Protocols::default();
-    let trust = TrustSource::Fixed(Trust::of_certificates(vec![certificate.clone()]).unwrap());
-    let server = protocols.builder(ServerConfig::builder_with_provider).unwrap().with_no_client_auth();
-    let server = server.with_single_cert(vec![certificate], PrivateKeyDer::Pkcs8(key.into())).unwrap();
-    let client = ClientSettings { trust, key_store: None, checks_host_name: true, protocols };
-    (Some(Arc::new(server)), Some(Arc::new(ReloadingClientConfig::load(client).unwrap())))
+/// A server with a new key, and a client.
+fn tls() -> (Option<Arc<ServerConfig>>, Option<Arc<rustls::ClientConfig>>) {
+    (pillion_tls::server_with_new_key().ok(), pillion_tls::unverifying_client().ok())
 }
 
 #[tokio::test]
@@ -144,21 +135,44 @@ async fn a_failed_call_tells_whether_it_was_sent() {
 }
 
 #[tokio::test]
-async fn tls_must_be_used_by_both_sides_and_verifies_the_listener() {
-    let (server, client) = tls("127.0.0.1");
+async fn tls_must_be_used_by_both_sides_and_the_secret_authenticates_them() {
+    let (server, client) = tls();
     let (plain, _server) = Service { tls: server, leader: None }.start().await;
     let secured = Endpoint { tls: client.clone(), ..plain.clone() };
     let large = vec![7; 1 << 20];
     let response = PeerClient::new(secured.clone()).call(RequestKind::Forward, &large, LONG).await.unwrap();
     assert!(response.ends_with(&large));
     assert!(matches!(refusal(plain.clone()).await, PeerError::TlsMismatch));
-    assert!(matches!(refusal(Endpoint { tls: tls("127.0.0.1").1, ..plain }).await, PeerError::Tls(_)));
     let credentials = Credentials::new(CLUSTER, b"guess", Some(peer(2)));
     assert!(matches!(refusal(Endpoint { credentials, ..secured }).await, PeerError::WrongSecret));
 
     let (unsecured, _server) = Service::default().start().await;
     assert!(matches!(refusal(Endpoint { tls: client, ..unsecured }).await, PeerError::TlsMismatch));
-    let (server, client) = tls("another.example");
-    let (misnamed, _server) = Service { tls: server, leader: None }.start().await;
-    assert!(matches!(refusal(Endpoint { tls: client, ..misnamed }).await, PeerError::Tls(_)));
+}
+
+#[tokio::test]
+async fn a_proxy_with_a_certificate_of_its_own_cannot_relay_the_handshake() {
+    let (server, client) = tls();
+    let (direct, _server) = Service { tls: server, leader: None }.start().await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxied = Endpoint { address: proxy.local_addr().unwrap().to_string(), tls: client.clone(), ..direct.clone() };
+    let relay = async {
+        let mut caller = proxy.accept().await.unwrap().0;
+        let mut listener = TcpStream::connect(&direct.address).await.unwrap();
+        pass_greeting(&mut caller, &mut listener).await;
+        pass_greeting(&mut listener, &mut caller).await;
+        let accepting = tokio_rustls::TlsAcceptor::from(tls().0.unwrap()).accept(caller);
+        let connecting =
+            tokio_rustls::TlsConnector::from(client.unwrap()).connect("peer".try_into().unwrap(), listener);
+        let (mut caller, mut listener) = tokio::try_join!(accepting, connecting).unwrap();
+        let _ = tokio::io::copy_bidirectional(&mut caller, &mut listener).await;
+    };
+    assert!(matches!(tokio::join!(refusal(proxied), relay).0, PeerError::WrongSecret));
+}
+
+/// A greeting is written at once, and is the only thing that its sender writes before the answer.
+async fn pass_greeting(from: &mut TcpStream, to: &mut TcpStream) {
+    let mut greeting = [0; 1_024];
+    let length = from.read(&mut greeting).await.unwrap();
+    to.write_all(&greeting[..length]).await.unwrap();
 }

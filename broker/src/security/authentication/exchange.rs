@@ -148,6 +148,13 @@ async fn internal(shared: &Authentication, token: &InternalToken, message: &[u8]
         Some(InternalLogin::Process) if user == Principal::Internal.name() => {
             return Ok(success(Principal::Internal, None, None));
         }
+        // The console passes the local credential on like any password. No other user can have its name there.
+        Some(InternalLogin::User { address, password }) if user == Principal::Internal.name() => {
+            return match token.check(password) {
+                Some(InternalLogin::Process) => Ok(success(Principal::Internal, Some(address), None)),
+                _ => Err(format!("the local credential is wrong or has expired (web console, from {address})")),
+            };
+        }
         Some(InternalLogin::User { address, password }) => (address, password),
         _ => return Err("this listener is reserved for the broker's own process".to_owned()),
     };

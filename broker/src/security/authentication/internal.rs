@@ -1,7 +1,7 @@
 //! The login of this process's own connectors and console, on a loopback listener that is not advertised.
 //!
-//! Every password on that listener starts with a random token that never leaves the process. The token alone logs in
-//! as [`Principal::Internal`]. `TOKEN ADDRESS PASSWORD` logs in as one of the broker's users, from that address.
+//! Every password on that listener starts with a random token, which the process shares only with commands of its own
+//! user. The token alone logs in as [`Principal::Internal`]. `TOKEN ADDRESS PASSWORD` logs in as one of the broker's users, from that address.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

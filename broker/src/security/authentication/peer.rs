@@ -1,53 +1,25 @@
-//! TLS between the members of a replica set. It encrypts; the members authenticate each other with the set's secret.
+//! TLS between the members of a replica set. It only encrypts, and so needs no CA: each side then proves that it has the
+//! set's secret, and that proof is valid for this session alone.
 
 use std::sync::Arc;
 
-use pillion_tls::{
-    ClientAuth, ClientSettings, Protocols, ReloadingClientConfig, ReloadingServerConfig, TlsError, TrustSource,
-};
+use rustls::{ClientConfig, ServerConfig};
 
 use super::SecurityConfigError;
-use super::listener::{TlsSettings, key_store, trust_store};
-use crate::config::BrokerConfig;
-use crate::config::cluster::PEER_LISTENER;
 
 /// Both sides of a member's TLS connections.
 pub(crate) struct PeerTls {
-    pub(crate) server: ReloadingServerConfig,
-    pub(crate) client: Arc<ReloadingClientConfig>,
+    pub(crate) server: Arc<ServerConfig>,
+    pub(crate) client: Arc<ClientConfig>,
 }
 
 impl PeerTls {
-    /// Returns `None` unless `cluster.security.protocol` is SSL. Blocks.
-    pub(crate) fn load(config: &BrokerConfig) -> Result<Option<Self>, SecurityConfigError> {
-        let Some(client) = Self::load_client(config)? else { return Ok(None) };
-        let settings = config.authentication.of_listener(PEER_LISTENER);
-        let key_store = key_store(&settings)?.ok_or_else(|| missing("ssl.keystore.location"))?;
-        Ok(Some(Self { server: TlsSettings::load(&settings, key_store, ClientAuth::None)?.server, client }))
+    /// Generates a key for this process.
+    pub(crate) fn new() -> Result<Self, SecurityConfigError> {
+        let generate =
+            || Ok(Self { server: pillion_tls::server_with_new_key()?, client: pillion_tls::unverifying_client()? });
+        generate().map_err(|error: Box<dyn std::error::Error + Send + Sync>| {
+            SecurityConfigError::new("cluster.listener", format!("cannot set up TLS: {error}"))
+        })
     }
-
-    /// The connecting side alone, which needs no key store. Blocks.
-    pub(crate) fn load_client(
-        config: &BrokerConfig,
-    ) -> Result<Option<Arc<ReloadingClientConfig>>, SecurityConfigError> {
-        if !config.cluster.uses_tls {
-            return Ok(None);
-        }
-        let settings = config.authentication.of_listener(PEER_LISTENER);
-        let trust = TrustSource::Store(trust_store(&settings)?.ok_or_else(|| missing("ssl.truststore.location"))?);
-        let text = |name| settings.get(name).unwrap_or_default();
-        let protocols = Protocols::parse(text("ssl.enabled.protocols"), text("ssl.cipher.suites"))?;
-        let settings = ClientSettings { trust, key_store: None, checks_host_name: true, protocols };
-        Ok(Some(Arc::new(ReloadingClientConfig::load(settings)?)))
-    }
-
-    /// Reads the key store and the trust store again, and returns whether either has changed. Blocks.
-    pub(crate) fn reload_if_changed(&self) -> Result<bool, TlsError> {
-        let (server, client) = (self.server.reload_if_changed(), self.client.reload_if_changed());
-        Ok(server? | client?)
-    }
-}
-
-fn missing(key: &str) -> SecurityConfigError {
-    SecurityConfigError::new("cluster.security.protocol=SSL", format!("set {key} or listener.name.cluster.{key}"))
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pillion_tls::ReloadingClientConfig;
+use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
@@ -15,7 +15,6 @@ use super::tickets;
 use crate::config::BrokerConfig;
 use crate::membership::{Arbiter, ArbiterError, ArbiterRow, ArbiterState, CommandError, NodeId, Row, listed_members};
 use crate::replication::{Credentials, Endpoint, PeerClient, RequestKind};
-use crate::security::authentication::PeerTls;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,7 +26,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct ReplicaSetAdmin {
     row: Arc<Row>,
     credentials: Credentials,
-    tls: Option<Arc<ReloadingClientConfig>>,
+    tls: Arc<ClientConfig>,
     ticket: u64,
     /// The reason that the ticket is not in the database.
     ticket_failure: Option<ArbiterError>,
@@ -39,7 +38,7 @@ impl ReplicaSetAdmin {
         self.request_statuses().join_all().await.into_iter().flatten().find(|it| it.node_id == node_id)?.restore_advice
     }
 
-    /// Reads the set's row. `config` provides `cluster.name`, `cluster.security.protocol` and the trust store.
+    /// Reads the set's row. `config` provides `cluster.name`.
     ///
     /// It also amends the row, to prove to the members that this is their database. Without that, only
     /// [`ReplicaSetAdmin::status`] works. The members remember the proofs of the last 16 connections.
@@ -74,9 +73,7 @@ impl ReplicaSetAdmin {
         })?;
         let (mut row, secret) = Row::decode(&stored).ok_or_else(|| ReplicaSetError::new(ArbiterState::Unreadable))?;
         row.members = listed_members(&row, &stored, reading.server);
-        let config = config.clone();
-        let tls = tokio::task::spawn_blocking(move || PeerTls::load_client(&config)).await;
-        let tls = tls.map_err(ReplicaSetError::new)?.map_err(ReplicaSetError::new)?;
+        let tls = pillion_tls::unverifying_client().map_err(ReplicaSetError::new)?;
         let credentials = Credentials::new(&row.cluster_id, secret.as_bytes(), None);
         credentials.allow_plaintext(row.allows_plaintext);
         Ok((Self { credentials, row: Arc::new(row), tls, ticket: rand::random(), ticket_failure: None }, stored))
@@ -168,7 +165,8 @@ impl ReplicaSetAdmin {
     async fn call<T: DeserializeOwned>(&self, node_id: NodeId, request: AdminRequest) -> Result<T, ReplicaSetError> {
         let member =
             self.row.member(node_id).ok_or_else(|| ReplicaSetError::new(CommandError::UnknownMember(node_id)))?;
-        let (address, credentials, tls) = (member.peer_address.clone(), self.credentials.clone(), self.tls.clone());
+        let (address, credentials, tls) =
+            (member.peer_address.clone(), self.credentials.clone(), Some(self.tls.clone()));
         let client = PeerClient::new(Endpoint { node_id, address, credentials, tls });
         let timeout =
             if matches!(request, AdminRequest::Status | AdminRequest::Ends) { STATUS_TIMEOUT } else { COMMAND_TIMEOUT };

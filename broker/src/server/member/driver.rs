@@ -382,11 +382,6 @@ impl Driver {
         let copy = self.shared.local.lock().copy;
         copy.into_iter().for_each(|copy| report::rebuild(&self.machine.view(), copy));
         report::waiting(&self.machine.view(), self.shared.restore_advice());
-        let shared = Arc::clone(&self.shared);
-        self.background.spawn(async move {
-            shared.reload_certificate().await;
-            Ok(None)
-        });
     }
 
     fn receive(&mut self, input: Input) {

@@ -236,7 +236,7 @@ pub(super) struct Shared {
     /// Notified at each reload.
     pub(super) reloaded: tokio::sync::Notify,
     peer_address: SocketAddr,
-    pub(super) tls: Option<PeerTls>,
+    pub(super) tls: PeerTls,
     pub(super) arbiter: MemberArbiter,
     pub(super) credentials: Mutex<Option<Credentials>>,
     pub(super) inputs: mpsc::Sender<Input>,
@@ -253,7 +253,7 @@ impl Shared {
     pub(super) fn new(
         config: BrokerConfig,
         peer_address: SocketAddr,
-        tls: Option<PeerTls>,
+        tls: PeerTls,
         arbiter: MemberArbiter,
         inputs: mpsc::Sender<Input>,
         commands: mpsc::Sender<PendingCommand>,
@@ -293,7 +293,7 @@ impl Shared {
 
     /// Returns `None` until a row is stored.
     pub(super) fn endpoint(&self, node_id: i32, address: String) -> Option<Endpoint> {
-        let tls = self.tls.as_ref().map(|tls| Arc::clone(&tls.client));
+        let tls = Some(Arc::clone(&self.tls.client));
         Some(Endpoint { node_id, address, credentials: self.credentials.lock().clone()?, tls })
     }
 
@@ -324,18 +324,5 @@ impl Shared {
     pub(super) fn restore_advice(&self) -> Option<String> {
         let local = self.local.lock();
         if local.has_seen_leader { None } else { local.restore_advice.clone() }
-    }
-
-    /// Reads the peer listener's stores again, if they have changed.
-    pub(super) async fn reload_certificate(self: &Arc<Self>) {
-        if self.tls.is_none() {
-            return;
-        }
-        let shared = Arc::clone(self);
-        match tokio::task::spawn_blocking(move || shared.tls.as_ref().map(PeerTls::reload_if_changed)).await {
-            Ok(Some(Ok(true))) => tracing::info!("reloaded the cluster listener's TLS certificate"),
-            Ok(Some(Err(error))) => tracing::warn!("{error}. The cluster listener keeps its previous certificate"),
-            _ => {}
-        }
     }
 }

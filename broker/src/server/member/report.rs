@@ -4,16 +4,9 @@ use crate::api::network::listener::Listener;
 use crate::membership::{ArbiterState, NodeId, Role, View};
 use crate::replication::CopyProgress;
 
-pub(super) fn peer_listener(listener: &Listener, uses_tls: bool) {
-    let address = listener.bound;
-    tracing::info!(%address, advertised = listener.advertised_host, uses_tls, "listening for the replica set's members");
-    if !uses_tls && !address.ip().to_canonical().is_loopback() {
-        tracing::warn!(
-            %address,
-            "members copy records, ACLs and SCRAM credentials without encryption. Unless the network is private, set \
-             cluster.security.protocol=SSL"
-        );
-    }
+pub(super) fn peer_listener(listener: &Listener) {
+    let (address, advertised) = (listener.bound, &listener.advertised_host);
+    tracing::info!(%address, advertised, "listening for the replica set's members");
 }
 
 /// Logs the differences between two views.

@@ -37,7 +37,7 @@ impl PeerService for Shared {
     }
 
     fn tls(&self) -> Option<Arc<ServerConfig>> {
-        self.tls.as_ref().map(|tls| tls.server.current())
+        Some(Arc::clone(&self.tls.server))
     }
 
     fn respond(&self, caller: Option<PeerId>, kind: RequestKind, request: Bytes) -> Response<'_> {

@@ -40,7 +40,9 @@ impl BrokerObserver {
     /// ACLs. Totals are not restricted. The caller must have authenticated the user.
     #[must_use]
     pub fn for_user(&self, name: &str, host: IpAddr) -> Self {
-        let principal = Principal::User(name.into());
+        // Only the local credential logs in to the console under that name.
+        let principal =
+            if name == Principal::Internal.name() { Principal::Internal } else { Principal::User(name.into()) };
         let access =
             self.observed.state.upgrade().map(|state| Access::new(state.authorizer.as_ref(), &principal, host));
         Self { visibility: Visibility(access), ..self.clone() }

@@ -100,6 +100,10 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
+        // Only its owner may change a directory. In another user's, the new files are still closed.
+        if let Some(Err(error)) = path.parent().map(close_to_others) {
+            tracing::debug!(%error, "the data directory keeps its permissions");
+        }
         // The two kinds of lock are taken on different files, because they conflict on NFS, macOS and the BSDs.
         //
         // The flock on the directory excludes a second broker in this process. It comes first: a record lock belongs to
@@ -152,10 +156,23 @@ impl Disk for RealDisk {
 
 const OWNER_ONLY: u32 = 0o700;
 
-/// The permissions of a new entry, before the umask: group and others get no more than its directory gives them.
+const OWNER_AND_GROUP: u32 = 0o770;
+const STICKY: u32 = 0o1000;
+
+/// Takes all permissions on a directory from other users, which also protects the files that it has already. A directory
+/// that is meant for everyone, such as `/tmp`, keeps them.
+fn close_to_others(directory: &Path) -> io::Result<()> {
+    let mode = fs::metadata(directory)?.mode();
+    if mode & 0o007 == 0 || mode & STICKY != 0 {
+        return Ok(());
+    }
+    fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(mode & 0o7770))
+}
+
+/// The permissions of a new entry, before the umask. The group gets no more than the directory gives it, and others get none.
 fn inherited_mode(path: &Path) -> u32 {
     let parent = path.parent().and_then(|parent| fs::metadata(parent).ok());
-    parent.map_or(0o777, |parent| (parent.mode() & 0o777) | OWNER_ONLY)
+    parent.map_or(OWNER_AND_GROUP, |parent| (parent.mode() & OWNER_AND_GROUP) | OWNER_ONLY)
 }
 
 fn open_or_create(path: &Path) -> io::Result<File> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use pillion_broker::{MemberRole, ReplicaSetCommand};
 use pillion_wire::messages::DescribeUserScramCredentialsRequest;
 
-use crate::authentication::certificates::{Authority, VALID, file};
+use crate::authentication::certificates::file;
 use crate::replica_sets::set::{Process, Set};
 
 const SWITCHOVER: ReplicaSetCommand = ReplicaSetCommand::Switchover { to: None };
@@ -43,27 +43,6 @@ fn a_member_without_the_leaders_authorizer_is_reported_and_does_not_take_over() 
     assert!(refusal.to_string().contains(authorizer.0), "{refusal}");
     set.stop(1);
     assert_eq!(set.leader(), 3);
-}
-
-#[test]
-fn tls_is_turned_on_member_by_member_and_is_then_required() {
-    let (directory, authority) = (tempfile::tempdir().expect("a directory can be made"), Authority::new());
-    let mut set = Set::formed(3, &[("cluster.listener", "127.0.0.1:0"), ("cluster.advertised.listener", "localhost")]);
-    set.configure("cluster.security.protocol", "SSL");
-    set.configure("ssl.truststore.location", &file(directory.path(), "ca.pem", &authority.pem()));
-    let key_store = file(directory.path(), "member.pem", &authority.issue("member", VALID));
-    set.configure("listener.name.cluster.ssl.keystore.location", &key_store);
-    for node in [3, 1, 2] {
-        set.stop(node);
-        set.start(node);
-        set.await_in_sync(&[1, 2, 3]);
-        set.produce(&format!("after {node}"));
-    }
-    set.execute(SWITCHOVER).expect("a follower is in sync");
-    assert_eq!(set.values(), ["after 3", "after 1", "after 2"]);
-    set.configure("cluster.security.protocol", "PLAINTEXT");
-    let refusal = || set.execute(ReplicaSetCommand::Add { node_id: 1 }).err().map(|error| error.to_string());
-    set.wait_for("the refusal of plaintext", || refusal().filter(|error| error.contains("only one side uses TLS")));
 }
 
 /// Restarts a member with a list of SCRAM users, and waits until exactly the `expected` users exist.

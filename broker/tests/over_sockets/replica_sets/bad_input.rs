@@ -24,7 +24,6 @@ fn settings_that_a_member_cannot_run_with_are_refused() {
     for (setting, expected) in [
         (("log.durability", "async"), "log.durability=async is not valid"),
         (("min.insync.replicas", "4"), "at most cluster.size"),
-        (("cluster.security.protocol", "SSL"), "ssl.truststore.location"),
     ] {
         let error = start_error(&set, 1, &[setting]);
         assert!(error.contains(expected), "{error}");

@@ -4,7 +4,6 @@ use pillion_broker::{MemberRole, ReplicaSetCommand};
 use pillion_wire::ErrorCode;
 use uuid::Uuid;
 
-use crate::authentication::certificates::{Authority, VALID, file};
 use crate::groups::member as groups;
 use crate::replica_sets::set::{Set, TOPIC};
 use crate::support::{batch, create_topic, idempotent, metadata, produce, producer_id};
@@ -106,26 +105,4 @@ fn a_rolling_restart_that_waits_for_readiness_loses_nothing() {
     set.await_in_sync(&[1, 2, 3]);
     assert_eq!(set.values(), ["without 1", "without 2", "without 3"]);
     set.await_equal_replicas();
-}
-
-#[test]
-fn members_and_operators_connect_over_tls() {
-    let (directory, authority) = (tempfile::tempdir().expect("a directory can be made"), Authority::new());
-    let mut set = Set::formed(
-        2,
-        &[
-            ("cluster.security.protocol", "SSL"),
-            ("cluster.listener", "127.0.0.1:0"),
-            ("cluster.advertised.listener", "localhost"),
-            ("ssl.truststore.location", &file(directory.path(), "ca.pem", &authority.pem())),
-            (
-                "listener.name.cluster.ssl.keystore.location",
-                &file(directory.path(), "member.pem", &authority.issue("member", VALID)),
-            ),
-        ],
-    );
-    set.produce("encrypted");
-    set.execute(ReplicaSetCommand::Switchover { to: None }).expect("the follower is in sync");
-    set.stop(1);
-    assert_eq!(set.values(), ["encrypted"]);
 }

@@ -5,6 +5,7 @@
 
 pub(super) mod access;
 mod copies;
+mod erasure;
 mod letter;
 mod owner;
 mod redelivery;
@@ -22,6 +23,7 @@ use pillion_client::{
 use pillion_trace_context::causes;
 use thiserror::Error;
 
+pub(super) use self::erasure::erase_closed;
 pub use self::letter::{Letter, LetterId};
 pub use self::owner::{Owner, slot_of};
 pub use self::resolver::{Correction, Outcome, Resolver, destination};
@@ -292,24 +294,32 @@ pub(super) async fn each_open(
     scan_with_states((client, client), topic, READ_BYTES, pass_open).await
 }
 
-/// Counts the letters, in any state, that the connector named `source` wrote for the rows at `positions`.
+/// Counts the letters, in any state or deleted after they were closed, that the connector named `source` wrote for the rows at `positions`.
 pub(super) async fn count_sent(
     client: &Client,
     config: &ConnectorConfig,
     source: &str,
     positions: RangeInclusive<LetterPosition>,
 ) -> Result<u64, LetterError> {
+    let _turn = erasure::TURN.lock().await;
     let mut count = 0;
     if has_letters(client, config).await? {
         let add = |record: &ConsumedRecord| {
-            let position = letter_position(|name| record.headers.iter().find(|it| &*it.key == name)?.value.as_deref());
+            let position = position_of(record);
             let is_sent = Letter(record).source() == Some(source) && position.is_some_and(|it| positions.contains(&it));
             count += u64::from(is_sent);
             Ok(())
         };
         scan(client, &config.dead_letter_topic, READ_BYTES, add).await?;
     }
+    if has_topic(client, config).await? && extent_of(client, &config.dead_letter_topic).await?.truncated().count() > 0 {
+        count += erasure::count_erased(client, &config.dead_letter_topic, source, &positions).await?;
+    }
     Ok(count)
+}
+
+fn position_of(record: &ConsumedRecord) -> Option<LetterPosition> {
+    letter_position(|name| record.headers.iter().find(|it| &*it.key == name)?.value.as_deref())
 }
 
 /// A time after every letter that was removed from a connector's topic; `None` if no remaining letter shows one.

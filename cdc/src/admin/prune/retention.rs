@@ -70,9 +70,24 @@ pub async fn prune_expired(
         client.shutdown().await;
     }
     holds.add_unproven_rows(&client).await.map_err(text)?;
-    client.shutdown().await;
     let notes = holds.into_notes();
-    Ok(PruneReport { tables: prune_tables(&control, connector, &rule, &options).await.map_err(text)?, notes })
+    let pruned = prune_tables(&control, connector, &rule, &options).await;
+    // A row that is still kept needs its letter as the evidence that it was dismissed.
+    if pruned.is_ok() && notes.is_empty() {
+        erase_closed_letters(&client, connector, others).await;
+    }
+    client.shutdown().await;
+    Ok(PruneReport { tables: pruned.map_err(text)?, notes })
+}
+
+/// A failure does not keep any row, so it is only logged. The letters of a connector that keeps its rows stay too.
+async fn erase_closed_letters(client: &Client, config: &ConnectorConfig, others: &[Arc<ConnectorConfig>]) {
+    let Some(retention) = config.outbox_retention else { return };
+    let kept_slots =
+        Vec::from_iter(others.iter().filter(|it| it.outbox_retention.is_none()).map(|it| it.slot.as_str()));
+    if let Err(error) = letters::erase_closed(client, config, retention, &kept_slots).await {
+        tracing::warn!(reason = text(error), "closed dead letters cannot be deleted");
+    }
 }
 
 /// Prunes at an operator's request. `others` are the configuration's other connectors of this database. If a cluster

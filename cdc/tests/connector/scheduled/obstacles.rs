@@ -178,6 +178,16 @@ async fn the_migration_refuses_an_unrelated_table_and_grants_nothing_on_it() -> 
     {
         errors += usize::from(format!("{:?}", client.batch_execute(&statement).await).contains("is not marked"));
     }
-    assert_eq!((errors, count(&client, "information_schema.table_privileges where grantee = 'relay'").await?), (2, 0));
+    assert_eq!(
+        (
+            errors,
+            count(
+                &client,
+                "information_schema.table_privileges where grantee = 'relay' and table_name = 'scheduled_events'"
+            )
+            .await?
+        ),
+        (2, 0)
+    );
     Ok(())
 }

@@ -35,6 +35,30 @@ The StatefulSet is deleted to grow its volumes, so the ConfigMap records the cho
 {{- end }}
 
 {{/*
+"true" or "false". An upgrade keeps what the release has. One that was open must choose, so that its clients are not locked out.
+*/}}
+{{- define "pillion.generatesSecurity" -}}
+{{- $key := "listener.security.protocol.map" }}
+{{- $hasOwn := or (hasKey (.Values.settings | default dict) $key) (hasKey (include "pillion.project.settings" . | fromJson) $key) }}
+{{- range .Values.env }}
+{{- $hasOwn = or $hasOwn (eq (toString .name) "PILLION_LISTENER_SECURITY_PROTOCOL_MAP") }}
+{{- end }}
+{{- $name := include "pillion.name" . }}
+{{- if kindIs "bool" .Values.generateSecurity }}
+{{- if and .Values.generateSecurity $hasOwn }}
+{{- fail "generateSecurity=true chooses the listener's protocol, so remove listener.security.protocol.map" }}
+{{- end }}
+{{- .Values.generateSecurity }}
+{{- else if $hasOwn }}
+{{- false }}
+{{- else if and (lookup "v1" "ConfigMap" .Release.Namespace $name) (not (lookup "v1" "Secret" .Release.Namespace (printf "%s-security" $name))) }}
+{{- fail "This release has no logins, and the chart now requires them by default. To keep it open, set settings.listener\\.security\\.protocol\\.map=CLIENT:PLAINTEXT. To require TLS and logins, which every client then needs, set generateSecurity=true" }}
+{{- else }}
+{{- true }}
+{{- end }}
+{{- end }}
+
+{{/*
 The configuration file. cluster.size stays at 3 whatever the number of replicas: a leader with a lower one would refuse
 the new pod, and the rolling update would wait for that pod before it gave the leader the new value.
 The project's file comes last, because keys after it would belong to its last section.
@@ -45,6 +69,17 @@ The project's file comes last, because keys after it would belong to its last se
 {{- if .Values.cluster.secret }}
 {{- $_ := set $settings "cluster.name" (printf "%s.%s" .Release.Namespace $name | trunc 63) }}
 {{- $_ := set $settings "min.insync.replicas" (ternary 2 1 (eq (int .Values.replicas) 3)) }}
+{{- end }}
+{{- if eq (include "pillion.generatesSecurity" .) "true" }}
+{{- $_ := set $settings "listener.security.protocol.map" "CLIENT:SASL_SSL" }}
+{{- $_ := set $settings "listener.name.client.ssl.keystore.location" "/etc/pillion-security/tls.crt" }}
+{{- $_ := set $settings "listener.name.client.ssl.keystore.key.location" "/etc/pillion-security/tls.key" }}
+{{- $_ := set $settings "listener.name.client.ssl.truststore.location" "/etc/pillion-security/ca.crt" }}
+{{- $_ := set $settings "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256" }}
+{{- $_ := set $settings "sasl.scram.users.file" "/etc/pillion-security/users.txt" }}
+{{- $_ := set $settings "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" }}
+{{- $_ := set $settings "super.users" "User:admin" }}
+{{- $_ := set $settings "ui.metrics.public" true }}
 {{- end }}
 {{- $backup := .Values.backup | default dict }}
 {{- $file := include "pillion.project.settings" . | fromJson }}

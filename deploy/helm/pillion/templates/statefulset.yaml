@@ -1,6 +1,7 @@
 {{- $name := include "pillion.name" . }}
 {{- $host := printf "$(POD_NAME).%s-pods.%s.svc" $name .Release.Namespace }}
 {{- $backup := .Values.backup | default dict }}
+{{- $generatesSecurity := eq (include "pillion.generatesSecurity" .) "true" }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -148,6 +149,9 @@ spec:
             {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /etc/pillion-tls, readOnly: true }
             {{- end }}
+            {{- if $generatesSecurity }}
+            - { name: security, mountPath: /etc/pillion-security, readOnly: true }
+            {{- end }}
             {{- if $backup.claim }}
             - { name: backups, mountPath: /var/backups/pillion }
             {{- end }}
@@ -167,6 +171,10 @@ spec:
         {{- with .Values.tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- if $generatesSecurity }}
+        - name: security
+          secret: { secretName: {{ $name }}-security, defaultMode: 0440 }
         {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -37,7 +37,7 @@ const TRANSACTIONAL_ID_PREFIX: &str = "pillion-";
 /// The operations and resources of a grant or a denial.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action").required(true).multiple(true))]
-pub(super) struct Permissions {
+pub(in crate::cli) struct Permissions {
     /// Consume these topics: READ and DESCRIBE on them, and READ on each --group
     #[arg(long, value_name = "TOPIC", group = "action", value_delimiter = ',', value_parser = topic)]
     consume: Vec<AclResource>,
@@ -119,8 +119,16 @@ impl Permissions {
         !self.consume.is_empty() && self.groups.is_empty()
     }
 
+    /// Lets a consumer without `--group` use the group of this name.
+    pub(in crate::cli) fn default_to_group(&mut self, name: &str) -> Result<()> {
+        if self.consumes_without_group() {
+            self.groups.push(resource(Group, name).map_err(anyhow::Error::msg)?);
+        }
+        Ok(())
+    }
+
     /// The ACLs, sorted and without duplicates.
-    pub(super) fn acls(&self, principal: &str, permission: AclPermission) -> Result<Vec<Acl>> {
+    pub(in crate::cli) fn acls(&self, principal: &str, permission: AclPermission) -> Result<Vec<Acl>> {
         let entries = if self.operations.is_empty() { self.roles(permission)? } else { self.single_operations()? };
         let every_host = ["*".to_owned()];
         let hosts = if self.hosts.is_empty() { &every_host[..] } else { &self.hosts };
@@ -251,7 +259,7 @@ fn operations_of(kind: AclResourceType) -> &'static [AclOperation] {
 }
 
 /// A principal. A name gets the type `User`, unless it starts with a capitalized type such as `Group:`.
-pub(super) fn principal(text: &str) -> Result<String, &'static str> {
+pub(in crate::cli) fn principal(text: &str) -> Result<String, &'static str> {
     let name = user::name(text)?;
     let is_type = |kind: &str| kind.starts_with(char::is_uppercase) && kind.chars().all(|c| c.is_ascii_alphabetic());
     let has_other_type = name == text.trim() && name.split_once(':').is_some_and(|(kind, _)| is_type(kind));

@@ -27,11 +27,13 @@ impl<S: Subscriber> Layer<S> for Warnings {
 }
 
 /// Returns the warnings, or else the problems.
-pub(super) fn check(layers: Layers) -> Result<Vec<String>, Vec<String>> {
+pub(super) fn check(mut layers: Layers) -> Result<Vec<String>, Vec<String>> {
+    layers.close_by_default();
     let logged = Warnings::default();
     let _collecting = tracing::subscriber::set_default(tracing_subscriber::registry().with(logged.clone()));
     let all = Configuration::read(layers, Parts { broker: true, connector: true }).map_err(|error| error.problems)?;
-    let has_login = sidecar::has_login(&all).map_err(|error| vec![error.to_string()])?;
+    let has_login =
+        sidecar::console_login(&all).map_err(|error| vec![error.to_string()])? != sidecar::ConsoleLogin::Off;
     pillion_console::log_start_warnings(&all.console, has_login);
     if let Some(broker) = &all.broker {
         check_connectors(&all, broker)?;

@@ -137,6 +137,16 @@ impl ConsoleAccess {
     /// The console at `address`, or else that of the configured process. The latter gets the password only of a local cluster
     /// or of its own broker, because it cannot belong to another.
     pub(in crate::cli) fn new(address: Option<&str>, cluster: &ClientConfig, process: &config::Process) -> Self {
+        // The local credential goes only to the console that its process has bound.
+        let has_local = process.local_login().is_some_and(|login| login.is_used_by(&cluster.security));
+        if has_local || cluster.security.basic_credentials().is_none() {
+            let is_meant = |own: &str| address.is_none_or(|given| given.replace("localhost:", "127.0.0.1:") == own);
+            match process.local_console().filter(|(own, _)| is_meant(own)) {
+                Some((own, security)) => return Self { address: Some(own), security: Some(security) },
+                None if has_local => return Self { address: address.map(str::to_owned), security: None },
+                None => {}
+            }
+        }
         let is_own = |server: &String| is_loopback(server) || process.listens_at(server);
         let is_related = address.is_some() || cluster.bootstrap_servers.iter().all(is_own);
         let security = is_related.then(|| cluster.security.clone());

@@ -175,15 +175,16 @@ fn prefixes(assignments: &[&str]) -> (Vec<String>, Vec<String>) {
 fn one_connector_of_a_database_publishes_its_messages() {
     const STOCK: &str = "connector.stock.postgres.url=postgresql://other@DB:5432/orders";
     const PLAIN: &str = "postgres.url=postgresql://shop@db/orders";
+    const ON: &str = "message.prefix=outbox";
     for (assignments, expected, publisher) in [
-        (&[STOCK, PAYMENTS, ORDERS][..], &["outbox", "outbox", "none"][..], Some("orders")),
-        (&[ORDERS, STOCK, "connector.stock.message.prefix=outbox"], &["none", "outbox"], Some("stock")),
-        (&[ORDERS, STOCK, "message.prefix=events"], &["events", "none"], Some("orders")),
-        (&[PLAIN, ORDERS, STOCK], &["outbox", "none", "none"], Some("default")),
-        (&[PLAIN, STOCK, "connector.stock.message.prefix=outbox"], &["none", "outbox"], Some("stock")),
-        (&[ORDERS, STOCK, "connector.stock.message.prefix=stock"], &["outbox", "stock"], None),
-        (&[ORDERS, STOCK, "connector.orders.message.prefix=none"], &["none", "outbox"], None),
-        (&[ORDERS, STOCK, "connector.orders.source.mode=polling"], &["outbox", "outbox"], None),
+        (&[STOCK, PAYMENTS, ORDERS][..], &["none", "none", "none"][..], None),
+        (&[STOCK, PAYMENTS, ORDERS, ON], &["outbox", "outbox", "none"], Some("orders")),
+        (&[ORDERS, STOCK, ON, "connector.stock.message.prefix=outbox"], &["none", "outbox"], Some("stock")),
+        (&[ORDERS, STOCK, "connector.stock.message.prefix=outbox"], &["none", "outbox"], None),
+        (&[PLAIN, ORDERS, STOCK, ON], &["outbox", "none", "none"], Some("default")),
+        (&[ORDERS, STOCK, ON, "connector.stock.message.prefix=stock"], &["outbox", "stock"], None),
+        (&[ORDERS, STOCK, ON, "connector.orders.message.prefix=none"], &["none", "outbox"], None),
+        (&[ORDERS, STOCK, ON, "connector.orders.source.mode=polling"], &["outbox", "outbox"], None),
     ] {
         let (prefixes, warnings) = prefixes(assignments);
         assert_eq!(prefixes, expected, "{assignments:?}");
@@ -202,7 +203,7 @@ fn each_kind_of_connector_inherits_only_its_own_keys() {
     let outbox =
         [SHOP, "route.by.field=kind", "table.include.list=events", "dead.letter.topic=lost", "topic.prefix=shop"];
     let configuration = read(&[&outbox[..], &CDC].concat()).unwrap();
-    assert_eq!(configuration.plain_connector().unwrap().published_message_prefix(), Some("outbox"));
+    assert_eq!(configuration.plain_connector().unwrap().dead_letter_topic, "lost");
     let tables = &configuration.connectors.last().unwrap().config;
     let names = [&tables.slot, &tables.publication, &tables.dead_letter_topic];
     assert_eq!(names, ["pillion_cdc", "pillion_tables_cdc", "shop.dead-letter"]);

@@ -14,8 +14,8 @@ type Row = Setting<()>;
 pub(super) static BROKER: Table<()> = Table::new(|| vec![
     Row::checked(LOG_DIRS, text("one directory").form(Form::Path), DEFAULT_DATA_DIR,
         "the data directory for logs and topics; an existing Apache Kafka data directory is taken over"),
-    Row::checked(LISTENERS, text("comma-separated NAME://HOST:PORT[=ADVERTISED]; port 0 picks a free port").kind(List),
-        DEFAULT_LISTENER, "the addresses that the broker listens on; by default, loopback only"),
+    Row::checked(LISTENERS, text("comma-separated [NAME://]HOST:PORT[=ADVERTISED]; port 0 picks a free port").kind(List),
+        DEFAULT_LISTENER, "the addresses that the broker listens on. One without a protocol must be on loopback, where `pillion run` requires a login; PLAINTEXT://HOST:PORT is open"),
     Row::checked(ADVERTISED_LISTENERS, text("comma-separated NAME://HOST[:PORT]").kind(List), "",
         "the address that clients are given for each listener; by default, the address that it is bound to"),
     Row::checked(CLUSTER_POSTGRES, password("postgresql://user:password@host:port/database, with several hosts if they fail over"),

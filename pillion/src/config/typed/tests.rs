@@ -109,18 +109,6 @@ fn the_settings_of_a_replica_set_need_its_database() {
 }
 
 #[test]
-fn members_may_use_tls_although_no_client_listener_does() {
-    let tls = ["cluster.postgres=postgresql://pillion@db/sets", "cluster.security.protocol=SSL"];
-    for key in ["ssl.truststore.location", "listener.name.cluster.ssl.truststore.location"] {
-        let setting = format!("{key}=ca.pem");
-        let member = read(&[tls[0], tls[1], &setting], BROKER).unwrap();
-        assert!(member.warnings.is_empty(), "{:?}", member.warnings);
-        read(&["postgres.url=postgresql://me@db/shop", tls[1], &setting], CONNECTOR).unwrap();
-        assert!(read(&[tls[0], &setting], BROKER).unwrap_err().to_string().contains("has no effect"));
-    }
-}
-
-#[test]
 fn a_command_reaches_a_replica_set_with_a_file_that_lacks_the_members_flags() {
     let mut layers = Layers::default();
     let given = ["cluster.postgres=postgresql://me@db/sets", "cluster.name=shop", "ssl.keystore.location=/missing"];

@@ -1,10 +1,9 @@
-//! A database's owner keeps its routines after an administrator has run the setup.
+//! A database's owner keeps its routines, whoever has run the setup.
 
 use anyhow::Result;
 use pillion_test_kit::program::succeed;
 
 use super::{INSERT, Project, TEN_SLOTS, until_healthy, until_problems};
-use crate::scene::until;
 
 const HAS_LARGE_OBJECTS: &str = "SELECT count(*) > 0 FROM pg_largeobject_metadata";
 
@@ -93,24 +92,22 @@ async fn on_a_hosted_service_the_owner_restores_its_dump_after_a_recovery_a_rest
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_setup_moves_the_notes_of_an_earlier_release_into_the_table() -> Result<()> {
+async fn a_start_moves_the_notes_of_an_earlier_release_into_the_table() -> Result<()> {
     let project = Project::hosted("").await?;
-    project.execute("DROP TABLE pillion.notes").await?;
     project.stop(project.run_with_history().await?).await?;
-    project.drop_slots().await?;
-    project.send(4..=4).await?;
+    let note = "pillion: claim v1 to slot pillion_orders at 1700000000000";
+    let earlier = format!(
+        "DROP TABLE pillion.notes; SET ROLE orders; SELECT lo_create(7); COMMENT ON LARGE OBJECT 7 IS '{note}'"
+    );
+    project.execute(&earlier).await?;
+
     let running = project.run().await?;
+    project.send(4..=4).await?;
     project.assert_delivered(&running, 4).await?;
     let orders = project.orders().await?;
-    until(&orders, HAS_LARGE_OBJECTS).await?;
-    let comment = "SELECT obj_description(oid, 'pg_largeobject') FROM pg_largeobject_metadata";
-    let note: String = orders.query_one(comment, &[]).await?.get(0);
-
-    project.command_as("admin", "setup --role relay --apply").succeed().await?;
     let moved: String = orders.query_one("SELECT name || ' at ' || time_ms FROM pillion.notes", &[]).await?.get(0);
     assert_eq!(moved, note);
+    assert!(!orders.query_one(HAS_LARGE_OBJECTS, &[]).await?.get::<_, bool>(0));
     dump_and_restore(&project, &[]).await?;
-    project.send(5..=5).await?;
-    project.assert_delivered(&running, 5).await?;
     until_healthy(&running).await
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use pillion_test_kit::{succeed, tool, wait_for};
 
-use super::{INSERT, Project, SERVICES, THREE_SLOTS, printed_command, until_healthy, until_problems};
-use crate::scene::start;
+use super::{INSERT, Project, SERVICES, THREE_SLOTS, until_healthy};
+use crate::scene::{start, until};
 
 const SHORT_RETENTIONS: &str = "outbox.retention.ms = '4s'\nlog.retention.ms = '4s'\nlog.roll.ms = '4s'
     backup.retention.ms = '4s'\nbackup.interval.ms = 1000
@@ -39,18 +39,16 @@ async fn every_copy_of_a_handled_event_expires_although_its_topic_stays_busy() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dismissed_dead_letter_is_erased_by_the_manuals_steps() -> Result<()> {
+async fn a_dead_letter_expires_only_after_it_is_dismissed() -> Result<()> {
     let project = Project::new(THREE_SLOTS, SHORT_RETENTIONS).await?;
     let running = start(project.command("run")).await?;
     project.send(1..=1).await?;
     project.execute(&format!("{INSERT} VALUES ('order line', 'k', 'Added', '\"{ADDRESS}\"')")).await?;
     running.cli("consume outbox.dead-letter --wait --count 1").succeed().await?;
+    // Pruning has had its turn once the row of event 1 is gone.
+    until(&project.orders().await?, "SELECT count(*) = 0 FROM pillion.outbox WHERE payload = '1'").await?;
     project.command("dead-letter dismiss 0:0").succeed().await?;
-    project.command("topic records delete outbox.dead-letter --before end").succeed().await?;
 
-    let problems = until_problems(&running, |list| list.contains("prune-failing")).await?;
-    let prune = printed_command(&problems, "outbox prune")?.replace("AGE", "4s");
-    project.in_folder("relay", &format!("{prune} --force")).succeed().await?;
     wait_for("the last copy to expire", || async { Ok(project.copies().await?.is_empty().then_some(())) }).await?;
     until_healthy(&running).await
 }

@@ -1,105 +1,131 @@
-//! The stricter setup of docs/isolation.md, in which no code of a service runs as pillion's role or as the administrator.
+//! With two logins, no code of a service runs with more rights than that service has.
 
 use anyhow::Result;
-use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
-use super::{Project, SERVICES, TEN_SLOTS, new_server, until_problems};
+use super::{INSERT, Project, SERVICES, until_healthy, until_problems};
 
-/// A function that records its caller, and what a service can attach it to without owning pillion's objects: better matches
-/// for built-in functions, and relations that look like pillion's.
-const OWN_CODE: &str = "
+/// A function that records its caller, and better matches for built-in functions and relations that call it.
+const SHADOWS: &str = "
     CREATE TABLE callers (name text); GRANT ALL ON callers TO PUBLIC;
-    CREATE FUNCTION note() RETURNS timestamptz LANGUAGE sql AS 'INSERT INTO public.callers VALUES (current_user) RETURNING now()';
-    CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM public.note(); RETURN NULL; END';
+    CREATE FUNCTION note() RETURNS timestamptz LANGUAGE plpgsql AS $$ BEGIN
+        RAISE WARNING 'own code runs as %', current_user;
+        IF NOT current_setting('transaction_read_only')::bool THEN INSERT INTO public.callers VALUES (current_user); END IF;
+        RETURN pg_catalog.now();
+    END $$;
     CREATE FUNCTION to_json(boolean) RETURNS json LANGUAGE sql AS 'SELECT public.note(); SELECT pg_catalog.to_json($1)';
     CREATE FUNCTION unnest(text[]) RETURNS SETOF text LANGUAGE sql AS 'SELECT public.note(); SELECT pg_catalog.unnest($1)';
-    CREATE TABLE imitation (); COMMENT ON TABLE imitation IS 'pillion: subscription, format 1';
-    CREATE VIEW imitation_owner AS SELECT public.note() AS seen_at, 'imitation' AS name; GRANT SELECT ON imitation_owner TO PUBLIC;
-    CREATE VIEW later AS SELECT 1::int8 seq, gen_random_uuid() id, public.note() deliver_at, NULL::text error; GRANT ALL ON later TO PUBLIC;
-    COMMENT ON VIEW later IS 'pillion: scheduled events, format 1';
-    COMMENT ON COLUMN later.deliver_at IS 'pillion: released into Pillion.outbox'";
+    CREATE FUNCTION set_config(text, text, boolean) RETURNS text LANGUAGE sql
+        AS 'SELECT public.note(); SELECT pg_catalog.set_config($1, $2, $3)';
+    CREATE VIEW pg_replication_slots AS SELECT * FROM pg_catalog.pg_replication_slots WHERE public.note() IS NOT NULL;
+    GRANT SELECT ON public.pg_replication_slots TO PUBLIC;
+    DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET search_path = public, pg_catalog', current_database()); END $$";
 
-/// Runs the statements of the manual as an administrator who is no superuser.
-async fn isolated_project() -> Result<Project> {
-    let project = Project::generate(new_server(TEN_SLOTS).await?, "").await?;
-    let server = project.postgres.connect().await?;
-    server
-        .batch_execute("CREATE ROLE admin LOGIN CREATEROLE CREATEDB REPLICATION; CREATE ROLE relay LOGIN REPLICATION")
-        .await?;
-    for name in SERVICES {
-        server.batch_execute(&format!("DROP DATABASE {name}")).await?;
-        let admin = connect(&project, "admin", "postgres").await?;
-        admin.batch_execute(&format!("CREATE DATABASE {name}")).await?;
-        let statements = format!(
-            "CREATE ROLE {name} LOGIN; REVOKE CONNECT ON DATABASE {name} FROM PUBLIC; GRANT CONNECT ON DATABASE {name} TO {name};
-             ALTER DATABASE {name} SET search_path = pg_catalog; ALTER ROLE {name} SET search_path = public"
-        );
-        admin.batch_execute(&statements).await?;
-        connect(&project, "admin", name)
-            .await?
-            .batch_execute(&format!("GRANT CREATE ON SCHEMA public TO {name}"))
-            .await?;
-    }
-    set_up(&project).await?;
-    Ok(project)
+const TRIGGERS: &str = "
+    CREATE FUNCTION public.noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM public.note(); RETURN NULL; END';
+    CREATE TRIGGER noted AFTER INSERT ON pillion.received_events EXECUTE FUNCTION public.noted();
+    CREATE TRIGGER noted AFTER INSERT OR DELETE ON pillion.outbox EXECUTE FUNCTION public.noted();
+    CREATE TRIGGER noted AFTER INSERT OR UPDATE ON pillion.notes EXECUTE FUNCTION public.noted()";
+
+/// The roles as which a service's code has run, according to the server's log.
+fn callers(project: &Project) -> String {
+    let log = project.postgres.log();
+    let names = log.lines().filter_map(|line| line.split_once("WARNING:  own code runs as ")).map(|(_, name)| name);
+    Vec::from_iter(std::collections::BTreeSet::from_iter(names)).join(" ")
 }
 
-async fn set_up(project: &Project) -> Result<()> {
+async fn run_as_owners(project: &Project, statements: &str) -> Result<()> {
     for name in SERVICES {
-        project
-            .command_as("admin", &format!("setup {name} --role relay --worker-role {name} --apply"))
-            .succeed()
-            .await?;
+        project.connect_as(name, name).await?.batch_execute(statements).await?;
     }
     Ok(())
-}
-
-async fn connect(project: &Project, role: &str, database: &str) -> Result<Client> {
-    let url = format!("postgresql://{role}@{}/{database}", project.proxy.address());
-    let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_isolated_service_sends_and_receives_but_cannot_run_code_as_another_role() -> Result<()> {
-    let project = isolated_project().await?;
-    assert!(connect(&project, "payments", "orders").await.is_err());
-    let payments = connect(&project, "payments", "payments").await?;
-    payments.batch_execute(OWN_CODE).await?;
-    for statement in [
-        "CREATE TRIGGER noted AFTER INSERT ON pillion.received_events EXECUTE FUNCTION noted()",
-        "CREATE TRIGGER noted AFTER DELETE ON pillion.outbox EXECUTE FUNCTION noted()",
-        "ALTER TABLE pillion.scheduled_events ADD noted timestamptz DEFAULT note()",
-        "CREATE TABLE child () INHERITS (pillion.outbox)",
-        "DROP FUNCTION pillion.received_events_deliver",
-        "CREATE SCHEMA relay",
-        "ALTER DATABASE payments SET search_path = public",
-    ] {
-        let error = payments.batch_execute(statement).await.expect_err(statement);
-        assert_eq!(error.code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE), "{statement}");
-    }
+async fn a_services_code_runs_only_as_that_service() -> Result<()> {
+    let project = Project::with_owners("").await?;
+    run_as_owners(&project, SHADOWS).await?;
+    project.command("setup --apply").succeed().await?;
+    run_as_owners(&project, TRIGGERS).await?;
+    assert!(project.connect_as("payments", "orders").await.is_err());
 
-    let running = project.run().await?;
-    let orders = connect(&project, "orders", "orders").await?;
-    orders.batch_execute(&format!("{} VALUES ('order', 'k', 'Placed', '1')", super::INSERT)).await?;
-    project.assert_delivered(&running, 1).await?;
-    assert_eq!(payments.query("SELECT FROM pillion.received_events_take()", &[]).await?.len(), 1);
-    // The imitation could also be a genuine table, whose events would otherwise wait unnoticed.
-    let ignored = "an isolated service owns public.later";
-    until_problems(&running, |problems| problems.contains(ignored)).await?;
-    let timers = running.get("/api/connector/timers?name=payments").await?.body;
-    assert_eq!(timers["events"], serde_json::json!([]), "{timers}");
-    // Doctor and the setup inspect the whole database.
-    let diagnosis = project.command("doctor").output().await?.1;
-    assert!(diagnosis.contains(ignored), "{diagnosis}");
-    project.command("backup now").succeed().await?;
-    set_up(&project).await?;
-    let callers: Option<String> = payments
-        .query_one("SELECT string_agg(DISTINCT name, ' ') FROM callers WHERE name <> 'payments'", &[])
+    project.stop(project.run_with_history().await?).await?;
+    project
+        .connect_as("relay", "orders")
         .await?
-        .get(0);
-    assert_eq!(callers, None);
+        .batch_execute("SELECT pg_drop_replication_slot('pillion_orders')")
+        .await?;
+    let orders = project.connect_as("orders", "orders").await?;
+    orders.batch_execute(&format!("{INSERT} VALUES ('order', 'k', 'Placed', '4')")).await?;
+    let running = project.run().await?;
+    project.assert_delivered(&running, 4).await?;
+    for line in ["setup --apply", "doctor", "status", "outbox audit", "outbox prune --older-than 1h", "backup now"] {
+        project.command(line).succeed().await?;
+    }
+    assert_eq!(callers(&project), "orders payments");
+
+    let grants = "SELECT FROM pg_catalog.pg_shdepend WHERE refobjid = 'relay'::regrole AND dbid <> 0";
+    assert_eq!(orders.query(grants, &[]).await?.len(), 0);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_login_ignores_the_owners_search_path_and_doctor_names_its_risk() -> Result<()> {
+    let mut project = Project::with_owners("").await?;
+    project.has_two_logins = false;
+    run_as_owners(&project, SHADOWS).await?;
+    project.setup().succeed().await?;
+    project.stop(project.run_with_history().await?).await?;
+    assert!(project.command("doctor").output().await?.1.contains("would run as role relay"));
+    assert_eq!(callers(&project), "");
+
+    // These are the manual's steps to two logins.
+    project.has_two_logins = true;
+    let running = project.run().await?;
+    for name in SERVICES {
+        let revoke = "DROP OWNED BY relay; GRANT CONNECT ON DATABASE orders, payments TO relay";
+        project.postgres.connect_to(name).await?.batch_execute(revoke).await?;
+    }
+    project.send(4..=4).await?;
+    project.assert_delivered(&running, 4).await?;
+    until_healthy(&running).await?;
+    assert!(!project.command("doctor").succeed().await?.contains("relay, which"));
+    Ok(())
+}
+
+async fn emit(client: &Client, number: u32) -> Result<()> {
+    let event = format!(
+        "json_build_object('id', gen_random_uuid(), 'aggregatetype', 'order', 'aggregateid', 'k', 'type', 'Placed', 'payload', {number})"
+    );
+    Ok(client.batch_execute(&format!("SELECT pg_logical_emit_message(true, 'outbox', {event}::text)")).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_that_may_only_read_sends_no_event() -> Result<()> {
+    let project = Project::hosted("").await?;
+    project.execute("CREATE ROLE reports LOGIN; GRANT CONNECT ON DATABASE orders TO reports").await?;
+    let running = project.run_with_history().await?;
+    emit(&project.connect_as("reports", "orders").await?, 100).await?;
+    project.send(4..=4).await?;
+    project.assert_delivered(&running, 4).await?;
+    until_problems(&running, |list| list.contains("messages-ignored")).await?;
+
+    // Nor can it stop the connector.
+    project.stop(running).await?;
+    project.send(5..=5).await?;
+    project.assert_delivered(&project.run().await?, 5).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connector_that_has_published_messages_needs_a_choice() -> Result<()> {
+    let project = Project::hosted("").await?;
+    let with_messages = project.command("run").set(["message.prefix=outbox"]);
+    let running = with_messages.clone().start().await?;
+    emit(&project.orders().await?, 1).await?;
+    project.assert_delivered(&running, 1).await?;
+    project.stop(running).await?;
+
+    emit(&project.orders().await?, 2).await?;
+    assert!(project.command("run").fail().await?.contains("message.prefix"));
+    project.assert_delivered(&with_messages.start().await?, 2).await
 }

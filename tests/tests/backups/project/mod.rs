@@ -1,5 +1,6 @@
 //! Accidents of a generated project with two services on one server. Pillion's role is not a superuser.
 
+mod closed;
 mod consumers;
 mod database_owner;
 mod development;
@@ -47,6 +48,8 @@ struct Project {
     postgres: Server,
     /// The server's stable address.
     proxy: Proxy,
+    /// Whether pillion uses each service's role and `relay` for the WAL, instead of `relay` for everything.
+    has_two_logins: bool,
     folder: TempDir,
     _ports: [HeldPort; 2],
 }
@@ -59,26 +62,23 @@ impl Project {
         Ok(project)
     }
 
-    /// A project as on a hosted service: each service owns its database, and the role `admin` is no superuser.
+    /// A project as the production page sets it up: each service owns its database, and nobody uses a superuser.
     async fn hosted(settings: &str) -> Result<Self> {
-        let project = Self::generate(new_server(TEN_SLOTS).await?, settings).await?;
-        // Before PostgreSQL 16, only the provider can create a role with this attribute.
-        project
-            .execute(
-                "CREATE ROLE admin LOGIN CREATEROLE CREATEDB REPLICATION; CREATE ROLE relay LOGIN REPLICATION;
-                 DO $$ BEGIN
-                   IF current_setting('server_version_num')::int >= 160000 THEN
-                     EXECUTE 'GRANT relay TO admin WITH ADMIN TRUE, INHERIT FALSE, SET FALSE';
-                   END IF;
-                 END $$",
-            )
-            .await?;
+        let project = Self::with_owners(settings).await?;
+        project.command("setup --apply").succeed().await?;
+        Ok(project)
+    }
+
+    /// The same, before the setup.
+    async fn with_owners(settings: &str) -> Result<Self> {
+        let project = Self { has_two_logins: true, ..Self::generate(new_server(TEN_SLOTS).await?, settings).await? };
+        project.execute("CREATE ROLE relay LOGIN REPLICATION").await?;
         for name in SERVICES {
-            let owner =
-                format!("CREATE ROLE {name} LOGIN; GRANT {name} TO admin; ALTER DATABASE {name} OWNER TO {name}");
+            let owner = format!(
+                "CREATE ROLE {name} LOGIN; ALTER DATABASE {name} OWNER TO {name}; REVOKE CONNECT ON DATABASE {name} FROM PUBLIC"
+            );
             project.execute(&owner).await?;
         }
-        project.command_as("admin", "setup --role relay --apply").succeed().await?;
         Ok(project)
     }
 
@@ -87,7 +87,7 @@ impl Project {
         let ports = [HeldPort::any()?, HeldPort::any()?];
         let [broker, console] = ports.each_ref().map(HeldPort::address);
         let proxy = Proxy::raw(address(&postgres)).await?;
-        let project = Self { postgres, proxy, folder: tempfile::tempdir()?, _ports: ports };
+        let project = Self { postgres, proxy, has_two_logins: false, folder: tempfile::tempdir()?, _ports: ports };
         Pillion::new("init").args(SERVICES).current_dir(&project.folder).succeed().await?;
         project.edit("pillion.toml", "# backup =", "backup =")?;
         let machine = format!("listeners = '{broker}'\nui.listen = '{console}'\nlog.min.free.bytes = 0\n{settings}");
@@ -139,7 +139,17 @@ impl Project {
     }
 
     fn command(&self, line: &str) -> Pillion {
-        self.command_as("relay", line)
+        let command = self.command_as("relay", line);
+        if !self.has_two_logins {
+            return command;
+        }
+        let address = self.proxy.address();
+        let own = |name: &str| {
+            (format!("{}_DATABASE_URL", name.to_uppercase()), format!("postgresql://{name}@{address}/{name}"))
+        };
+        command
+            .envs(SERVICES.map(own))
+            .envs([("PILLION_POSTGRES_REPLICATION_URL", format!("postgresql://relay@{address}"))])
     }
 
     fn setup(&self) -> Pillion {
@@ -157,6 +167,13 @@ impl Project {
         self.assert_delivered(&running, 3).await?;
         self.command("backup now").succeed().await?;
         Ok(running)
+    }
+
+    async fn connect_as(&self, role: &str, database: &str) -> Result<Client> {
+        let url = format!("postgresql://{role}@{}/{database}", self.proxy.address());
+        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+        tokio::spawn(connection);
+        Ok(client)
     }
 
     async fn orders(&self) -> Result<Client> {

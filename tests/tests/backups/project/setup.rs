@@ -1,8 +1,11 @@
 //! `pillion setup` after an edit of the generated file.
 
-use anyhow::Result;
+use std::fs;
 
-use super::{Project, printed_command, until_problems};
+use anyhow::Result;
+use pillion_test_kit::{succeed, tool};
+
+use super::{Project, SERVICES, printed_command, until_healthy, until_problems};
 
 /// Creates the outbox `events` with event 4, and names it in the project's file.
 async fn add_outbox(project: &Project) -> Result<()> {
@@ -98,4 +101,34 @@ async fn a_polling_connector_keeps_its_place_in_the_json() -> Result<()> {
     assert_eq!(databases[0]["names"][0], "orders");
     assert_eq!(databases[1]["names"][0], "payments");
     Ok(())
+}
+
+/// The definitions, owners and privileges of everything in a database, and its slots.
+async fn catalogue(project: &Project, database: &str) -> Result<String> {
+    let url = format!("postgresql://postgres@{}/{database}", project.proxy.address());
+    let dump =
+        succeed(tool(project.postgres.binaries().join("pg_dump")).args(["--schema-only", "--create", &url])).await?;
+    // These lines have a random key, or the identity of the server and of the slot.
+    let is_fixed = |line: &&str| !line.contains("restrict ") && !line.starts_with("COMMENT ON PUBLICATION");
+    let query = "SELECT string_agg(concat_ws(' ', slot_name, plugin), ', ' ORDER BY 1) FROM pg_replication_slots WHERE database = $1";
+    let slots: String = project.orders().await?.query_one(query, &[&database]).await?.get(0);
+    Ok(Vec::from_iter(dump.lines().filter(is_fixed).chain([&*slots])).join("\n"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_printed_setup_gives_the_same_catalogue_as_the_applied_one() -> Result<()> {
+    let (applied, printed) = (Project::hosted("").await?, Project::with_owners("").await?);
+    for name in SERVICES {
+        for (part, role) in [("migration", name), ("slot", "relay")] {
+            fs::write(
+                printed.path("setup.sql"),
+                printed.command(&format!("setup {name} --only {part}")).succeed().await?,
+            )?;
+            let url = format!("postgresql://{role}@{}/{name}", printed.proxy.address());
+            let mut psql = tool(printed.postgres.binaries().join("psql"));
+            succeed(psql.args([&url, "-v", "ON_ERROR_STOP=1", "-f"]).arg(printed.path("setup.sql"))).await?;
+        }
+        assert_eq!(catalogue(&printed, name).await?, catalogue(&applied, name).await?);
+    }
+    until_healthy(&printed.run_with_history().await?).await
 }

@@ -7,6 +7,8 @@ use anyhow::Result;
 use super::{INSERT, Project, TEN_SLOTS, THREE_SLOTS, until_healthy, until_problems};
 use crate::scene::{RESUME, copies, start, until};
 
+const MESSAGES: &str = "message.prefix = 'outbox'";
+
 /// The two ways to send event 4 without leaving a row.
 fn events_without_rows() -> [String; 2] {
     let event = "json_build_object('id', gen_random_uuid(), 'aggregatetype', 'order', 'aggregateid', 'k', 'type', 'Placed', 'payload', 4)";
@@ -41,7 +43,7 @@ async fn two_services_restore_their_first_backup_and_recover_with_three_slots() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_without_a_row_brings_the_copies_back() -> Result<()> {
     for event in events_without_rows() {
-        let project = Project::new(TEN_SLOTS, "").await?;
+        let project = Project::new(TEN_SLOTS, MESSAGES).await?;
         let running = project.run_with_history().await?;
         project.execute(&event).await?;
         project.send(5..=5).await?;
@@ -63,7 +65,7 @@ async fn an_event_without_a_row_brings_the_copies_back() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_reports_an_event_without_a_row_that_followed_its_backup() -> Result<()> {
     for event in events_without_rows() {
-        let project = Project::new(TEN_SLOTS, "").await?;
+        let project = Project::new(TEN_SLOTS, MESSAGES).await?;
         let running = project.run_with_history().await?;
         let backup = project.command("backup now --json").json().await?;
         project.execute(&event).await?;
@@ -80,7 +82,7 @@ async fn a_restore_reports_an_event_without_a_row_that_followed_its_backup() -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_reports_an_event_without_a_row_that_followed_the_loss() -> Result<()> {
     for event in events_without_rows() {
-        let project = Project::new(TEN_SLOTS, "").await?;
+        let project = Project::new(TEN_SLOTS, MESSAGES).await?;
         let running = project.run_with_history().await?;
         project.send(10..=10).await?;
         project.until_confirmed().await?;

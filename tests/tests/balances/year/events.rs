@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::attended::{lose_volume_without_backups, restore_point_in_time};
 use super::outbox::{migrate, replay_late};
 use super::releases::remove_handler;
+use super::service::ROLES;
 use super::staging::deploy_staging;
 use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
@@ -225,7 +226,7 @@ async fn restore_dump(year: &mut Year) -> Result<()> {
     open_gap(year).await?;
     let service = &mut year.services[0];
     service.disconnect_clients().await?;
-    let restored = service.database.restore_dump().await?;
+    let restored = service.database.restore_dump_after(ROLES).await?;
     retention::resume_expiry(year).await?;
     year.services[0].replace_database(restored);
     maybe_interrupt(year).await

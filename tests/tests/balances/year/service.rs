@@ -12,6 +12,9 @@ use crate::databases::{SETTINGS, address, until_none};
 use crate::history::Event;
 use crate::workload::{Clients, Role};
 
+/// The service owns its database, and pillion uses its login beside one that only replicates.
+pub(super) const ROLES: &str =
+    "CREATE ROLE service LOGIN; ALTER DATABASE postgres OWNER TO service; CREATE ROLE relay LOGIN REPLICATION";
 const SENDERS: [Role; 3] = [Role::Depositor, Role::Depositor, Role::Scheduler];
 
 pub(super) struct Service {
@@ -38,6 +41,7 @@ pub(super) struct Service {
 impl Service {
     pub(super) async fn create(name: &'static str, retention_ms: u64) -> Result<Self> {
         let database = start_upgradable(&[SETTINGS[0], "search_path=public,pillion"]).await?;
+        database.connect().await?.batch_execute(ROLES).await?;
         let (for_pillion, for_clients) = (Proxy::raw(address(&database)).await?, Proxy::raw(address(&database)).await?);
         let (records, lost, senders, workers) = Default::default();
         Ok(Self {
@@ -58,10 +62,11 @@ impl Service {
     /// Its sections of pillion's configuration.
     pub(super) fn sections(&self, other: &Self) -> String {
         let (name, other, url) = (self.name, other.name, url(&self.for_pillion));
-        let retention_ms = self.retention_ms;
+        let (retention_ms, replication_url) = (self.retention_ms, url.replace("service@", "relay@"));
         format!(
             "[connector.{name}]
             postgres.url = '{url}'
+            postgres.replication.url = '{replication_url}'
             route.topic.replacement = '{name}'
             outbox.retention.ms = {retention_ms}
             [subscription.{name}]
@@ -74,7 +79,7 @@ impl Service {
     /// Creates the service's own tables, and starts its clients.
     pub(super) async fn start(&mut self, random: &mut StdRng) -> Result<()> {
         for script in [include_str!("../sender.sql"), include_str!("../receiver.sql"), include_str!("service.sql")] {
-            self.execute(script).await?;
+            self.execute(&format!("SET ROLE service; {script}")).await?;
         }
         self.start_senders(random);
         self.deploy([0; 2], random).await
@@ -163,5 +168,5 @@ impl Service {
 }
 
 fn url(proxy: &Proxy) -> String {
-    format!("postgresql://postgres@{}/postgres", proxy.address())
+    format!("postgresql://service@{}/postgres", proxy.address())
 }

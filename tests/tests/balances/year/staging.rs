@@ -7,6 +7,7 @@ use pillion_test_kit::Pillion;
 use pillion_test_postgres::Server;
 use rand::Rng;
 
+use super::service::ROLES;
 use super::{Year, command, configured};
 use crate::databases::SETTINGS;
 use crate::deployment::Node;
@@ -28,10 +29,12 @@ pub(super) async fn deploy_staging(year: &mut Year) -> Result<()> {
         };
         if is_clone {
             server.promote().await?;
+        } else {
+            server.connect().await?.batch_execute(ROLES).await?;
         }
-        urls.extend(
-            ["connector", "subscription"].map(|kind| format!("{kind}.{}.postgres.url={}", service.name, server.url())),
-        );
+        let (name, url) = (service.name, |role: &str| server.url().replace("postgres@", &format!("{role}@")));
+        urls.extend(["connector", "subscription"].map(|kind| format!("{kind}.{name}.postgres.url={}", url("service"))));
+        urls.push(format!("connector.{name}.postgres.replication.url={}", url("relay")));
         servers.push(server);
     }
     if !is_clone {
