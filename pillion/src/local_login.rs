@@ -54,6 +54,12 @@ impl LocalLogin {
         Ok(file)
     }
 
+    /// Deletes the file of an earlier process, because the directory is now open.
+    pub(crate) fn withdraw(directory: &Path) {
+        // Usually there is no such file.
+        let _ = std::fs::remove_file(directory.join(FILE));
+    }
+
     /// The credential of the process that is using this data directory, if the current user can read it.
     pub(crate) fn find(directory: &Path) -> Option<Self> {
         let file = File::open(directory.join(FILE)).ok()?;

@@ -295,7 +295,7 @@ impl Sidecar {
         let login = self
             .local_login
             .is_some()
-            .then(|| "`pillion console`; for a Kafka client, `pillion add client`".to_owned());
+            .then(|| "`pillion console`; for a Kafka client, see `pillion add client --help`".to_owned());
         let rows = rows
             .chain([("Log in with", login), ("Replica set", replica_set)])
             .filter_map(|(name, value)| Some((name, value?)));

@@ -148,20 +148,16 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             publisher.close().await;
             return self.find_former_row(session, &server, row_lsn).await;
         }
-        if database.is_none()
-            && let Err(error) = start::check_message_choice(&self.connector, publisher.progress())
-        {
-            session.close().await;
-            publisher.close().await;
-            return Err(error);
-        }
-        // A poller finds the rows of an added table by itself.
-        if database.is_none()
-            && let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.connector)).await
-        {
-            session.close().await;
-            publisher.close().await;
-            return self.session_ended(ReplicationError::Lost(error.into())).await.map(|()| true);
+        // A poller reads no messages, and finds the rows of an added table by itself.
+        if database.is_none() {
+            if let Err(error) = start::check_message_choice(&self.connector, publisher.progress()) {
+                tokio::join!(session.close(), publisher.close());
+                return Err(error);
+            }
+            if let Err(error) = Box::pin(added_tables::report_earlier_rows(&self.connector)).await {
+                tokio::join!(session.close(), publisher.close());
+                return self.session_ended(ReplicationError::Lost(error.into())).await.map(|()| true);
+            }
         }
         let beginning = self.beginning(&server, publisher.progress(), &published);
         start::set_mark(&self.connector, &server, publisher.progress(), &published);

@@ -9,14 +9,12 @@ use pillion_cdc::ConnectorConfig;
 use pillion_client::{Client, ClientConfig, ClientError, ConnectionError};
 
 use super::duration;
-use super::flags::ConfigurationFlags;
+use super::flags::{BOOTSTRAP_ALIASES, ConfigurationFlags};
 use super::security::profiles::{Profile, Profiles};
 use super::security::{HEADING, SecurityFlags};
 use super::text::escaped;
 use crate::config;
 
-/// Other tools' names for `--bootstrap`.
-pub(super) const BOOTSTRAP_ALIASES: [&str; 4] = ["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"];
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 /// The cluster that a command connects to: pillion's broker or any Kafka cluster.

@@ -9,7 +9,8 @@ use clap::{Args, FromArgMatches};
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_client::SecurityConfig;
 
-use super::cluster::{BOOTSTRAP_ALIASES, ClusterFlags};
+use super::cluster::ClusterFlags;
+use super::flags::BOOTSTRAP_ALIASES;
 use super::security;
 use super::security::profiles::Profiles;
 use crate::config::{self, Layers, Process, Subscription};

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Arg, Args};
 
-use super::cluster::BOOTSTRAP_ALIASES;
 use crate::config::{self, Configuration, Layers, Parts, Process};
+
+/// Other tools' names for `--bootstrap`.
+pub(super) const BOOTSTRAP_ALIASES: [&str; 4] = ["bootstrap-server", "bootstrap-servers", "broker-list", "brokers"];
 
 const EVERYTHING: Parts = Parts { broker: true, connector: true };
 

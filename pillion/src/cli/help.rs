@@ -5,7 +5,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Start a project", &["init", "generate", "dev", "add", "setup", "run", "demo"]),
     ("Work with events", &["produce", "consume", "topic", "group", "timeline", "outbox", "subscription"]),
-    ("Check and repair", &["status", "doctor", "health", "dead-letter", "recover", "dismiss", "log"]),
+    ("Check and repair", &["status", "console", "doctor", "health", "dead-letter", "recover", "dismiss", "log"]),
     ("Deploy", &["config", "backup", "restore", "remove", "cluster", "broker", "cdc"]),
     ("Secure", &["security", "user", "acl", "quota", "profile"]),
     ("Other", &["bench", "version", "help"]),

@@ -29,9 +29,14 @@ fn the_fix_of_every_problem_has_only_complete_commands() {
         for kind in ["connector", "group"] {
             let mut fix = code.of(&Subject::named(kind, "orders"), "").fix;
             // The rules fill these in.
-            for (placeholder, value) in
-                [("POSITION", "0:1"), ("TOPIC", "t"), ("TYPE", "e"), ("SUBSCRIPTION", "s"), ("CONNECTOR", "c")]
-            {
+            for (placeholder, value) in [
+                ("POSITION", "0:1"),
+                ("TOPIC", "t"),
+                ("TYPE", "e"),
+                ("SUBSCRIPTION", "s"),
+                ("CONNECTOR", "c"),
+                ("CLIENT", "c"),
+            ] {
                 fix = fix.replace(placeholder, value);
             }
             for command in commands_in(&fix) {

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::cluster::BOOTSTRAP_ALIASES;
+use super::flags::BOOTSTRAP_ALIASES;
 use super::password;
 use super::report::Report;
 use super::security::SecurityFlags;

@@ -280,10 +280,12 @@ fn what_prints_something_prints_json_too() {
     let known = [
         "init",
         "add service",
+        "add client",
         "run",
         "broker",
         "dev",
         "demo",
+        "console",
         "generate worker",
         "generate test-tables",
         "generate completions",

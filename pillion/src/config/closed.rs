@@ -56,12 +56,14 @@ impl<'a> Listener<'a> {
         self.protocol.is_some_and(|own| own.eq_ignore_ascii_case(protocol))
     }
 
-    /// An address that cannot be read counts as local, so that only its own error is reported.
+    /// `None` if the address cannot be read.
+    fn host(&self) -> Option<&str> {
+        let (host, port) = self.address.split('=').next()?.rsplit_once(':')?;
+        port.parse::<u16>().is_ok().then_some(host)
+    }
+
     fn is_local(&self) -> bool {
-        let bound = self.address.split('=').next().unwrap_or_default();
-        let Some((host, _)) = bound.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()) else {
-            return true;
-        };
+        let host = self.host().unwrap_or_default();
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
         host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.to_canonical().is_loopback())
     }
@@ -78,7 +80,7 @@ impl<'a> Listener<'a> {
         };
         format!(
             "{LISTENERS} ({origin}): other machines can reach {shown}, so it must name its protocol. For logins and \
-             encryption, {secured}, with a certificate from `pillion security init`. To let everyone on the network read \
+             encryption, {secured}, with a certificate from `pillion security init DIRECTORY`. To let everyone on the network read \
              and send events, {open}"
         )
     }
@@ -91,6 +93,10 @@ pub(super) fn apply(settings: &mut Settings, context: Context, problems: &mut Ve
     let map = settings.get(PROTOCOL_MAP).map(|setting| setting.value.clone()).unwrap_or_default();
     let entries = given.value.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let listeners = Vec::from_iter(entries.map(|entry| Listener::parse(entry, &map)));
+    // The start fails with the address's own error.
+    if listeners.iter().any(|listener| listener.host().is_none()) {
+        return DefaultLogins::default();
+    }
     let unnamed = Vec::from_iter(listeners.iter().filter(|listener| listener.protocol.is_none()));
     problems
         .extend(unnamed.iter().filter(|listener| !listener.is_local()).map(|listener| listener.refusal(&given.origin)));
@@ -135,7 +141,8 @@ fn close(settings: &mut Settings, listeners: &[Listener<'_>], origin: &Origin, m
     }
     settings.insert(LISTENERS, Setting { value: entries.join(","), origin: origin.clone() });
     if !mapped.is_empty() {
-        settings.insert(PROTOCOL_MAP, Setting { value: mapped.join(","), origin: origin.clone() });
+        let origin = settings.get(PROTOCOL_MAP).map_or(origin, |given| &given.origin).clone();
+        settings.insert(PROTOCOL_MAP, Setting { value: mapped.join(","), origin });
     }
     let has_bare = listeners.iter().any(|listener| listener.name.is_none() && listener.protocol.is_none());
     if let Some(advertised) = settings.get_mut(ADVERTISED_LISTENERS).filter(|_| has_bare) {

@@ -60,7 +60,9 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
         let all = named::inherited(&plain, name, &own);
         let unlisted = own.keys().copied().filter(|key| !listed(key));
         let all_keys = keys::all().iter().map(|key| key.name).chain(unlisted);
-        let is_turned_off = |key: &str| key == keys::MESSAGE_PREFIX && config.message_prefix == "none";
+        let is_turned_off = |key: &str| {
+            key == keys::MESSAGE_PREFIX && all.get(key).is_some_and(|given| given.value != config.message_prefix)
+        };
         for key in all_keys.filter(|key| own.contains_key(key) || LISTED.contains(key) || is_turned_off(key)) {
             let setting = all.get(key);
             let value = shown(key, setting, Some(config));

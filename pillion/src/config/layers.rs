@@ -20,6 +20,7 @@ use super::redaction::{self, Secrets};
 use super::{
     closed, connectors, debezium, derived, kafka, lists, properties, removed, security, subscriptions, values,
 };
+use crate::local_login::LocalLogin;
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -207,8 +208,10 @@ impl Layers {
 
     pub(super) fn listener_context(&self) -> closed::Context {
         let has_variables = self.value(keys::KAFKA_ENVIRONMENT) == Some("true");
+        let directory = self.value(keys::LOG_DIRS).unwrap_or(keys::DEFAULT_DATA_DIR);
         closed::Context {
-            is_production: self.is_production,
+            // Some repairs start `pillion broker` on the directory of `pillion run`.
+            is_production: self.is_production || LocalLogin::was_closed(Path::new(directory)),
             has_kafka_settings: has_variables || !self.kafka_files.is_empty(),
         }
     }

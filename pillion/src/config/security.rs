@@ -102,7 +102,7 @@ impl BrokerSecurity<'_> {
             && let Err(error) = config.validate_security()
         {
             let origin = self.plain.get(PROTOCOL_MAP).or(self.plain.get(keys::LISTENERS));
-            self.problems.push(match origin {
+            self.problems.push(match origin.filter(|setting| setting.origin != Origin::Default) {
                 Some(Setting { origin, .. }) => format!("the listeners of {origin} cannot be secured: {error}"),
                 None => error.to_string(),
             });
@@ -134,7 +134,10 @@ impl BrokerSecurity<'_> {
         };
         let message =
             format!("{key} ({origin}) has no effect: {cause}. Check listeners and {PROTOCOL_MAP}, or remove it");
-        let is_plausible = is_any_secured(&affected) || (listener.is_none() && self.has_secured_controller);
+        // A login by default is no sign that the user has thought about the listener's protocol.
+        let is_chosen = self.plain.get(AUTHORIZER).is_none_or(|setting| setting.origin != Origin::Default);
+        let is_plausible =
+            (is_any_secured(&affected) && is_chosen) || (listener.is_none() && self.has_secured_controller);
         if is_plausible { self.warnings.push(message) } else { self.problems.push(message) }
     }
 

@@ -127,7 +127,7 @@ impl Logins {
             "`pillion run` requires a login by default, but Kafka clients have used this data directory without one: {evidence}. \
              Choose one of these, and start again:\n  - To keep the port open to every user of this machine, set listeners = \
              \"PLAINTEXT://{address}\".\n  - To require logins, set listeners = \"SASL_PLAINTEXT://{address}\", and then give \
-             each client one with `pillion add client`."
+             each client one with `pillion add client NAME --consume TOPIC`."
         )
     }
 
@@ -162,7 +162,10 @@ impl Logins {
 
     /// Writes the local credential, if the broker has one. A failure does not stop the broker.
     pub(super) fn publish(self, broker: &RunningBroker) -> Option<File> {
-        let access = broker.internal_access()?;
+        let Some(access) = broker.internal_access() else {
+            LocalLogin::withdraw(&self.directory);
+            return None;
+        };
         let listeners = broker.addresses().iter().zip(self.listeners).map(|((_, bound), (protocol, advertised))| {
             let local = own_broker::local(*bound).to_string();
             let advertised = advertised.map_or(local.clone(), |name| config::with_port(&name, bound.port()));

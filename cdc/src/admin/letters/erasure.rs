@@ -23,6 +23,7 @@ use crate::progress::mark::LetterPosition;
 
 /// The start of a receipt's key. Any other key of the state topic is a letter's id.
 const KEY_PREFIX: &str = "deleted ";
+const VERSION: u32 = 1;
 /// The most letters that one call deletes.
 const LETTERS_MAX: usize = 10_000;
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,6 +33,7 @@ pub(super) static TURN: Mutex<()> = Mutex::const_new(());
 
 #[derive(Serialize, Deserialize)]
 struct Receipt {
+    version: u32,
     source: String,
     position: LetterPosition,
     partition: i32,
@@ -59,7 +61,7 @@ pub(in crate::admin) async fn erase_closed(
                 if is_due && !blocked.contains(&record.partition) && receipts.len() < LETTERS_MAX =>
             {
                 let (partition, offset) = (record.partition, record.offset);
-                receipts.push(Receipt { source: source.to_owned(), position, partition, offset });
+                receipts.push(Receipt { version: VERSION, source: source.to_owned(), position, partition, offset });
             }
             _ => drop(blocked.insert(record.partition)),
         }
@@ -106,7 +108,7 @@ pub(super) async fn count_erased(
             .as_deref()
             .filter(|_| is_receipt)
             .and_then(|value| serde_json::from_slice::<Receipt>(value).ok());
-        if let Some(Receipt { partition, offset, .. }) = receipt.filter(|it| it.source == source && positions.contains(&it.position))
+        if let Some(Receipt { partition, offset, .. }) = receipt.filter(|it| it.version == VERSION && it.source == source && positions.contains(&it.position))
             && starts.iter().any(|start| start.partition == partition && start.offset > Some(offset))
             // An interrupted deletion writes its receipts again.
             && counted.get(&partition).is_none_or(|last| offset > *last)
@@ -122,7 +124,7 @@ pub(super) async fn count_erased(
 
 impl Receipt {
     fn record(&self, topic: &str) -> ProducerRecord {
-        let Self { source, position: (lsn, ordinal), partition, offset } = self;
+        let Self { source, position: (lsn, ordinal), partition, offset, .. } = self;
         ProducerRecord {
             topic: state_topic(topic).into(),
             partition: Some(0),

@@ -61,8 +61,9 @@ impl AddClient {
         let acls = self.permissions.acls(&principal(&self.name).map_err(anyhow::Error::msg)?, AclPermission::Allow)?;
         let (cluster, process) = self.cluster.resolve_with_process()?;
         let (servers, security) = (cluster.config.bootstrap_servers.join(","), &cluster.config.security);
-        let listener = process.local_login().filter(|login| login.is_used_by(security)).and_then(|login| {
-            login.listener_at(&servers).into_iter().chain(&login.listeners).find(|it| it.protocol.starts_with("SASL"))
+        let listener = process.local_login().and_then(|login| {
+            let others = login.listeners.iter().filter(|_| login.is_used_by(security));
+            login.listener_at(&servers).into_iter().chain(others).find(|it| it.protocol.starts_with("SASL"))
         });
         let (address, protocol) =
             listener.map_or((&*servers, security.protocol().name()), |it| (&it.advertised, &it.protocol));

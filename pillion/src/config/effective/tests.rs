@@ -20,7 +20,7 @@ fn every_key_is_listed_with_value_and_origin() {
     assert_eq!(settings.len(), keys::all().len());
     assert_eq!(shown(&settings, "num.partitions"), (Some("3".to_owned()), "--set num.partitions".to_owned()));
     assert_eq!(shown(&settings, "slot.name"), (Some("pillion".to_owned()), "default".to_owned()));
-    assert_eq!(shown(&settings, "listeners").0.as_deref(), Some("PLAINTEXT://127.0.0.1:9092"));
+    assert_eq!(shown(&settings, "listeners").0.as_deref(), Some("127.0.0.1:9092"));
     assert_eq!(shown(&settings, "postgres.url"), (None, "default".to_owned()));
 }
 

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::{Project, until_healthy, until_problems};
 use crate::scene::{EVENTS, lines};
 
+const WRITE: &str = "x-pillion-console: 1";
 const CREDENTIAL: &str = "pillion-data/local-login.json";
 
 /// The paths in the console's table of routes.
@@ -34,8 +35,9 @@ async fn neither_port_serves_anything_but_health_and_metrics_without_a_login() -
     let console = running.console().await?;
     for path in routes().into_iter().chain(["/api/login-link", "/api/unknown"]) {
         for method in ["GET", "POST"].into_iter().filter(|method| *method == "POST" || path != "/api/login-link") {
-            let response = http::send(console, method, &format!("{path}?topic={EVENTS}"), &[], "{}").await?;
-            assert_eq!(response.status, 401, "{method} {path}: {}", response.text);
+            let response = http::send(console, method, &format!("{path}?topic={EVENTS}"), &[WRITE], "{}").await?;
+            let is_read_only = method == "POST" && response.status == 403 && response.text.contains("read-only");
+            assert!(response.status == 401 || is_read_only, "{method} {path}: {response:?}");
         }
     }
     until_healthy(&running).await?;
@@ -68,7 +70,7 @@ async fn an_added_client_has_only_its_rights_and_a_console_link_works_once() -> 
     let ticket = json!({ "ticket": link.trim().split_once("#ticket=").context("the link has no ticket")?.1 });
     for status in [200, 401] {
         assert_eq!(
-            http::request(running.console().await?, "POST", "/api/login", &[], Some(&ticket)).await?.status,
+            http::request(running.console().await?, "POST", "/api/login", &[WRITE], Some(&ticket)).await?.status,
             status
         );
     }
@@ -92,8 +94,11 @@ async fn the_local_credential_is_private_and_ends_with_its_process() -> Result<(
     assert!(!running.log().contains(&password));
     project.stop(running).await?;
 
-    let running = project.run().await?;
-    until_healthy(&running).await?;
+    // This command is open on any other directory.
+    let running = project.command("broker").start().await?;
+    running.until_ready().await?;
+    outsider(&running, "topic list").fail().await?;
+    assert_eq!(running.get("/api/overview").await?.status, 200);
     fs::write(project.path(CREDENTIAL), earlier)?;
     assert_eq!(running.get("/api/overview").await?.status, 401);
     Ok(())

@@ -108,8 +108,9 @@ async fn catalogue(project: &Project, database: &str) -> Result<String> {
     let url = format!("postgresql://postgres@{}/{database}", project.proxy.address());
     let dump =
         succeed(tool(project.postgres.binaries().join("pg_dump")).args(["--schema-only", "--create", &url])).await?;
-    // These lines have a random key, or the identity of the server and of the slot.
-    let is_fixed = |line: &&str| !line.contains("restrict ") && !line.starts_with("COMMENT ON PUBLICATION");
+    // The dump has a random key. The publication's comment has the identity of the server and the slot's position.
+    let varying = ["\\restrict ", "\\unrestrict ", "COMMENT ON PUBLICATION", "--"];
+    let is_fixed = |line: &&str| !line.is_empty() && !varying.iter().any(|start| line.starts_with(start));
     let query = "SELECT string_agg(concat_ws(' ', slot_name, plugin), ', ' ORDER BY 1) FROM pg_replication_slots WHERE database = $1";
     let slots: String = project.orders().await?.query_one(query, &[&database]).await?.get(0);
     Ok(Vec::from_iter(dump.lines().filter(is_fixed).chain([&*slots])).join("\n"))
