@@ -53,6 +53,9 @@ pub struct Header {
     /// By slot, a time after which no event in the backup was committed, in milliseconds since 1970. Release 0.4.0 has none.
     #[serde(default)]
     pub published_ms: BTreeMap<String, i64>,
+    /// Whether the broker required a login of every client.
+    #[serde(default)]
+    pub requires_login: bool,
     /// The histories that this one continues, its parent first. `None` if release 0.2.0 began it.
     pub ancestors: Option<Vec<Ancestor>>,
 }

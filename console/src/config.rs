@@ -42,8 +42,8 @@ pub struct ConsoleConfig {
     /// Whether the process is not ready until [`Watched::started`](crate::Watched::started) is called. The console responds
     /// before the caller can register the broker and the connectors, and would otherwise report an empty process as ready.
     pub awaits_start: bool,
-    /// Whether the metrics need no login on either listener, as when the console has its login only by default.
-    pub has_open_metrics: bool,
+    /// Whether the metrics and the causes of failed health checks need no login, as when the console has one only by default.
+    pub has_open_monitoring: bool,
     /// Whether the metrics listener names topics and groups although the console has a login.
     pub(crate) are_metrics_public: bool,
     /// `ui.allow.event.actions`.
@@ -127,7 +127,7 @@ impl Default for ConsoleConfig {
             memory_budget: None,
             login: None,
             awaits_start: false,
-            has_open_metrics: false,
+            has_open_monitoring: false,
             are_metrics_public: false,
             allows_event_actions: false,
             stuck_time: Duration::ZERO,

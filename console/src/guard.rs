@@ -62,7 +62,7 @@ pub(crate) struct Guard {
     watched: Watched,
     login: Option<Arc<Login>>,
     is_tls_required: bool,
-    has_open_metrics: bool,
+    has_open_monitoring: bool,
 }
 
 /// The rights that follow from the way in which a request arrived. Handlers find them among its extensions.
@@ -102,7 +102,7 @@ impl Guard {
             watched,
             login: None,
             is_tls_required: false,
-            has_open_metrics: false,
+            has_open_monitoring: false,
         }
     }
 
@@ -111,9 +111,9 @@ impl Guard {
         Self { event_actions, ..self }
     }
 
-    /// Serves the metrics without a login.
-    pub(crate) fn with_open_metrics(self, has_open_metrics: bool) -> Self {
-        Self { has_open_metrics, ..self }
+    /// Serves the metrics, and the causes of failed health checks, without a login.
+    pub(crate) fn with_open_monitoring(self, has_open_monitoring: bool) -> Self {
+        Self { has_open_monitoring, ..self }
     }
 
     /// Requires a login, and TLS for everything but health checks.
@@ -170,7 +170,7 @@ impl Guard {
             return Err((StatusCode::UPGRADE_REQUIRED, "this console requires TLS; use https://\n").into_response());
         }
         let Some(login) = &self.login else { return Ok(self.watched.clone()) };
-        if self.has_open_metrics && is_metrics(path) {
+        if self.has_open_monitoring && (is_metrics(path) || is_probe(path)) {
             return Ok(self.watched.seen_by(Viewer::Unrestricted));
         }
         let required = required_role(path);

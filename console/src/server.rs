@@ -152,7 +152,8 @@ impl Console {
             Arc::clone(memory),
             without_user,
         );
-        let rules = rules.allowing(EventActions::of(config, self.address)).with_open_metrics(config.has_open_metrics);
+        let rules =
+            rules.allowing(EventActions::of(config, self.address)).with_open_monitoring(config.has_open_monitoring);
         let routes = routes.layer(from_fn_with_state(rules.requiring(login, self.certificate.is_some()), guard));
         let limits = Limits::within(memory.connection_bytes(), self.certificate.is_some());
         let service = HttpService { router: routes, limits, certificate: self.certificate.clone() };
@@ -161,7 +162,7 @@ impl Console {
     }
 
     fn serve_probes(&self, listener: TcpListener, address: SocketAddr, config: &ConsoleConfig, memory: &Arc<Memory>) {
-        let is_restricted = self.has_login && !config.are_metrics_public && !config.has_open_metrics;
+        let is_restricted = self.has_login && !config.are_metrics_public && !config.has_open_monitoring;
         let rules = Guard::new(
             config.hosts_for(address, config.metrics_listen.as_deref()),
             false,

@@ -70,7 +70,12 @@ impl LocalLogin {
     /// Whether the last process with a credential in this directory required a login of every client.
     pub(crate) fn was_closed(directory: &Path) -> bool {
         let content = std::fs::read(directory.join(FILE)).unwrap_or_default();
-        serde_json::from_slice(&content).is_ok_and(|earlier: Self| earlier.is_closed)
+        serde_json::from_slice(&content).is_ok_and(|earlier: serde_json::Value| earlier["is_closed"] == true)
+    }
+
+    /// Records that fact in a restored directory, which has no credential yet.
+    pub(crate) fn mark_closed(directory: &Path) -> io::Result<()> {
+        std::fs::write(directory.join(FILE), r#"{"is_closed":true}"#)
     }
 
     /// The listener that a client reaches at this address.

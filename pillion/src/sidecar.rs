@@ -100,7 +100,7 @@ impl Starting {
         let config = &mut configuration.console;
         config.check_certificate()?;
         config.login = Some(login != ConsoleLogin::Off);
-        config.has_open_metrics = login == ConsoleLogin::Implied;
+        config.has_open_monitoring = login == ConsoleLogin::Implied;
         config.awaits_start = true;
         config.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
         if let Some(budget) = config.memory_budget {

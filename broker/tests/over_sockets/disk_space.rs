@@ -265,7 +265,7 @@ fn readiness_follows_failed_writes_and_returns_without_a_produce_request() {
 }
 
 #[test]
-fn a_new_data_directory_is_private_and_an_existing_one_keeps_its_mode() {
+fn a_new_data_directory_is_private_and_an_existing_one_is_closed_to_others() {
     let parent = tempfile::tempdir().expect("a temporary directory can be made");
     let mode = |path: &Path| path.metadata().expect("is there").permissions().mode() & 0o777;
     let (new, existing) = (parent.path().join("nested/new"), parent.path().join("existing"));
@@ -277,7 +277,7 @@ fn a_new_data_directory_is_private_and_an_existing_one_keeps_its_mode() {
         assert_eq!(produce_large(&mut broker.client(), "t"), 0);
     }
     for name in ["", "meta.properties", "t-0", "t-0/00000000000000000000.log"] {
-        assert_eq!(mode(&new.join(name)) & 0o077, 0, "{name}");
+        assert_eq!((mode(&new.join(name)) & 0o077, mode(&existing.join(name)) & 0o007), (0, 0), "{name}");
     }
-    assert_eq!(mode(&existing), 0o755);
+    assert_eq!(mode(&existing), 0o750);
 }

@@ -7,7 +7,7 @@ const POOLER: &str = "; the address belongs to a connection pooler. Connect to P
 /// SQLSTATEs are too coarse here: 28000 alone stands for half of these. A server that speaks another language
 /// (`lc_messages`) gets its words without the hint.
 pub(crate) fn hint(reason: &str) -> &'static str {
-    let hints: [(&[&str], &str); 14] = [
+    let hints: [(&[&str], &str); 15] = [
         (
             &["no pg_hba.conf entry for replication connection"],
             "; the server received a physical replication request, which means that a pooler or proxy is in between. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
@@ -38,7 +38,11 @@ pub(crate) fn hint(reason: &str) -> &'static str {
         (&["syntax error", "IDENTIFY_SYSTEM"], POOLER),
         (
             &["password authentication failed"],
-            "; check the user and password in postgres.url, PGPASSWORD or the password file",
+            "; check the user and password in postgres.url or postgres.replication.url, PGPASSWORD or the password file",
+        ),
+        (
+            &["permission denied for database"],
+            "; as the database's owner, run `GRANT CONNECT ON DATABASE … TO …` for this role",
         ),
         (
             &["must be superuser", "replication role"],

@@ -16,6 +16,10 @@ const REVISION: u32 = 1;
 /// The table's comment is this text and the revision. It also keeps connectors from capturing the table.
 const COMMENT: &str = "pillion: notes, format ";
 
+/// Completes the advice to run a setup command.
+pub(crate) const WITH_OWNERS_LOGIN: &str = "with the login of the tables' owner or an administrator in this service's \
+    database URL. In a database that services share, the setup also needs --owner with the service's role";
+
 /// The reason why a connector cannot use these objects.
 #[derive(Debug, Error)]
 pub(crate) enum MigrationError {
@@ -108,7 +112,7 @@ pub fn setup_advice(config: &ConnectorConfig) -> String {
         Some(name) => format!("pillion setup {name} --apply"),
         None => "pillion outbox init --apply".to_owned(),
     };
-    format!("Run `{command}` with the database URL of the tables' owner or an administrator")
+    format!("Run `{command}` {WITH_OWNERS_LOGIN}")
 }
 
 /// Returns false if the login lacks a privilege.

@@ -19,6 +19,7 @@ use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::literal;
 use crate::postgres::server::IS_READ_ONLY;
 use crate::postgres::{Control, ControlError, ask};
+use crate::setup::own_schema::WITH_OWNERS_LOGIN;
 use crate::setup::schemas::is_managed_schema;
 use crate::setup::{Setup, apply_on};
 
@@ -83,8 +84,8 @@ impl<'a> Database<'a> {
         };
         if is_older(&objects) {
             return Err(Fatal(format!(
-                "{table} has the SQL of an earlier release. Pillion migrates it at its start only if role {} owns it. \
-                 Otherwise, run {command} with the database URL of its owner or an administrator",
+                "{table} has the SQL of an earlier release. Start pillion, which migrates it if role {} owns it. \
+                 Otherwise, run {command} {WITH_OWNERS_LOGIN}",
                 postgres.user()
             )));
         }

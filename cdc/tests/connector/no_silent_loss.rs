@@ -187,7 +187,7 @@ async fn a_second_connector_of_a_database_does_not_publish_an_emitted_message_ag
     let (first, second) = (Recorder::default(), Recorder::default());
     let owner = start(with_messages(config(&server)), &first);
     owner.until_streaming().await;
-    let other = ConnectorConfig { slot: "other".to_owned(), ..with_messages(config(&server)) };
+    let mut other = ConnectorConfig { slot: "other".to_owned(), ..with_messages(config(&server)) };
     let running = start(other.clone(), &second);
     running.until_streaming().await;
     let client = server.connect().await?;
@@ -196,7 +196,8 @@ async fn a_second_connector_of_a_database_does_not_publish_an_emitted_message_ag
     let said = running.halted().await?;
     assert!(said.contains("slot pillion") && said.contains("message.prefix=none"), "{said}");
     insert(&client, "outbox", 2).await?;
-    publish_up_to(ConnectorConfig { message_prefix: "none".to_owned(), ..other }, &second, 2).await?;
+    other.set("message.prefix", "none")?;
+    publish_up_to(other, &second, 2).await?;
     first.until_id(&id(2)).await;
     assert_eq!((ids(&first), ids(&second)), (vec![id(1), id(2)], vec![id(2)]));
     Ok(owner.stop().await?)

@@ -118,7 +118,8 @@ pub enum ConnectionError {
     /// The broker closed the connection before it had served a request.
     #[error(
         "{address} closed the connection before it served a request over {protocol}; if this persists, check that the \
-         listener on this port uses that security.protocol"
+         listener on this port uses that security.protocol. `pillion run` requires a login, which a command finds only in the \
+         project's folder, as the user that runs pillion"
     )]
     ClosedEarly {
         /// `host:port`.

@@ -17,6 +17,7 @@ use super::note::Note;
 use super::ownership::{Databases, Identities, Ownership};
 use super::{admission, empty};
 use crate::config::Connector;
+use crate::local_login::LocalLogin;
 use crate::own_broker;
 
 const FILE: &str = "restored.json";
@@ -90,6 +91,9 @@ impl Chosen<'_> {
         }?;
         mark.write(directory)?;
         pillion_backup::restore(store, entry, manifest, directory, &mut target, progress).await?;
+        if header.requires_login {
+            LocalLogin::mark_closed(directory)?;
+        }
         empty::unmark(directory)?;
         target.finish(&header.cluster_id, leader_epoch)?;
         pillion_backup::restore_times(manifest, directory);

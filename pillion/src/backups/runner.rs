@@ -22,6 +22,7 @@ use super::note::Note;
 use super::ownership::{Databases, Identities};
 use super::slots::Slots;
 use super::{BackupState, Prepared, empty};
+use crate::local_login::LocalLogin;
 
 const TICK: Duration = Duration::from_millis(100);
 /// The time that a new leader's first backup waits for the connectors, so that it can copy their slots.
@@ -277,6 +278,7 @@ impl Runner {
             recovering: self.slots.recovering(),
             uncovered: self.uncovered.clone(),
             published_ms,
+            requires_login: LocalLogin::was_closed(&self.directory),
             ancestors: note.ancestors.clone(),
             bytes: 0,
             uploaded_bytes: 0,

@@ -63,7 +63,8 @@ async fn link(process: &Process) -> Result<String> {
             Ok(200) => Ok(format!("http://{address}/")),
             Ok(_) => bail!(
                 "the console at {address} needs a login, but {} has no credential that this user can read. Run this command \
-                 in the project's folder, as the user that runs pillion",
+                 in the project's folder, as the user that runs pillion. A separate `pillion cdc` has no such credential, so \
+                 log in there with a user of the cluster",
                 process.data_directory.display()
             ),
             Err(_) => bail!("no console responds at {address}. Start pillion first, or check ui.listen"),

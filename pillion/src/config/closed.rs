@@ -27,8 +27,10 @@ pub(super) struct Context {
 }
 
 /// The protection that a broker has without having asked for it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DefaultLogins {
+    /// The place where `listeners` is set, unless it has its default.
+    pub(crate) listeners_origin: Option<String>,
     /// Whether a listener that names no protocol requires a login.
     pub(crate) closes_listener: bool,
     /// Whether SCRAM is the mechanism because none was chosen.
@@ -101,7 +103,9 @@ pub(super) fn apply(settings: &mut Settings, context: Context, problems: &mut Ve
     problems
         .extend(unnamed.iter().filter(|listener| !listener.is_local()).map(|listener| listener.refusal(&given.origin)));
 
-    let has_kafkas_default = context.has_kafka_settings && given.origin == Origin::Default;
+    // A file of Kafka's may name the protocol only in the address that it advertises.
+    let advertises_open = settings.get(ADVERTISED_LISTENERS).is_some_and(|it| it.value.starts_with("PLAINTEXT://"));
+    let has_kafkas_default = context.has_kafka_settings && given.origin == Origin::Default && advertises_open;
     let has_open = has_kafkas_default || listeners.iter().any(|listener| listener.has(OPEN));
     let must_close = context.is_production && !has_open;
     let closes_listener = must_close && !unnamed.is_empty();
@@ -128,7 +132,8 @@ pub(super) fn apply(settings: &mut Settings, context: Context, problems: &mut Ve
     if (closes_listener || chooses_mechanism) && !has_open {
         set_default(settings, AUTHORIZER, "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
     }
-    DefaultLogins { closes_listener, chooses_mechanism }
+    let listeners_origin = (given.origin != Origin::Default).then(|| given.origin.to_string());
+    DefaultLogins { listeners_origin, closes_listener, chooses_mechanism }
 }
 
 /// Gives each listener without a protocol a login. A bare address also gets that protocol as its name.
@@ -182,7 +187,8 @@ mod tests {
         assert_eq!(outcome(RUN, &[]), "SASL_PLAINTEXT://127.0.0.1:9092 - true");
         assert_eq!(outcome(RUN, &[(LISTENERS, "APP://[::1]:1")]), "APP://[::1]:1 APP:SASL_PLAINTEXT true");
         assert_eq!(outcome(BROKER, &[]), "- - false");
-        assert_eq!(outcome(KAFKA, &[]), "- - false");
+        assert_eq!(outcome(KAFKA, &[]), "SASL_PLAINTEXT://127.0.0.1:9092 - true");
+        assert_eq!(outcome(KAFKA, &[(ADVERTISED_LISTENERS, "PLAINTEXT://localhost:9092")]), "- - false");
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub(crate) fn console_login(configuration: &Configuration) -> Result<ConsoleLogi
         };
     };
     let has_users = broker.authenticates_clients() || config::has_authorizer(broker);
-    let defaults = configuration.default_logins;
+    let defaults = &configuration.default_logins;
     if wanted == Some(false) && has_users && listen.is_some() {
         tracing::warn!("ui.login=false: anyone who reaches the console bypasses the broker's authentication and ACLs");
     }
@@ -82,6 +82,7 @@ pub(super) struct Logins {
     is_closed: bool,
     /// Whether a listener that was open may now be closed without the user's knowledge.
     may_lock_out: bool,
+    listeners_origin: Option<String>,
     own_slots: Vec<String>,
     own_groups: Vec<String>,
     console: Option<(String, String)>,
@@ -102,6 +103,7 @@ impl Logins {
             is_closed: config::has_authorizer(config)
                 || listeners.iter().all(|(it, _)| *it != SecurityProtocol::Plaintext),
             may_lock_out: is_closed_now && is_used && !LocalLogin::was_closed(&directory),
+            listeners_origin: configuration.default_logins.listeners_origin.clone(),
             own_slots: configuration.connectors.iter().map(|it| it.config.slot.clone()).collect(),
             own_groups: configuration.subscriptions.iter().map(|it| it.config.group()).collect(),
             console: address.zip(console.and_then(Console::page_url)),
@@ -123,11 +125,14 @@ impl Logins {
             return Ok(());
         };
         let address = own_broker::address(broker);
+        let place =
+            self.listeners_origin.as_ref().map(|origin| format!("\nChange that setting where it is now: {origin}."));
+        let place = place.unwrap_or_default();
         bail!(
             "`pillion run` requires a login by default, but Kafka clients have used this data directory without one: {evidence}. \
              Choose one of these, and start again:\n  - To keep the port open to every user of this machine, set listeners = \
              \"PLAINTEXT://{address}\".\n  - To require logins, set listeners = \"SASL_PLAINTEXT://{address}\", and then give \
-             each client one with `pillion add client NAME --consume TOPIC`."
+             each client one with `pillion add client NAME --consume TOPIC`.{place}"
         )
     }
 

@@ -230,11 +230,11 @@ impl Running {
         Ok(())
     }
 
-    /// Returns a client command line, such as `topic list`, for this broker. It runs in the broker's folder, where it
-    /// finds the local credential of a project.
+    /// Returns a client command line, such as `topic list`, for this broker. It uses a project's local credential.
     pub fn cli(&self, line: &str) -> Pillion {
+        let data = self.project_data().filter(|_| self.local_login().is_some());
         Pillion {
-            directory: self.command.directory.clone().filter(|_| self.local_login().is_some()),
+            variables: Vec::from_iter(data.map(|directory| ("PILLION_DATA_DIR".into(), directory.into()))),
             binary: self.command.binary.clone(),
             bootstrap: Some(self.address().to_owned()),
             ..Pillion::new(line)
@@ -250,9 +250,14 @@ impl Running {
         http::send(self.console().await?, "GET", path, login.as_deref().as_slice(), "").await
     }
 
+    /// The data directory of a command that runs in a project's folder.
+    fn project_data(&self) -> Option<PathBuf> {
+        let mut arguments = self.command.arguments.iter().skip_while(|argument| *argument != "--data-dir");
+        Some(self.command.directory.as_ref()?.join(arguments.nth(1).map_or(OsStr::new("pillion-data"), |name| name)))
+    }
+
     fn local_login(&self) -> Option<Value> {
-        let path = self.command.directory.as_ref()?.join("pillion-data/local-login.json");
-        serde_json::from_slice(&std::fs::read(path).ok()?).ok()
+        serde_json::from_slice(&std::fs::read(self.project_data()?.join("local-login.json")).ok()?).ok()
     }
 
     /// Returns the value of a series, written with its labels as in `/metrics`.

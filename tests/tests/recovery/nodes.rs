@@ -103,6 +103,7 @@ impl Node {
 
     /// No broker runs, so only `failures.json` has the age of the failure.
     async fn failure_is_recorded(&self) -> Result<()> {
+        self.configured(Pillion::new("subscription init oversized --apply")).succeed().await?;
         let (status, closed) = (self.configured(Pillion::new("subscription status oversized")), HeldPort::any()?);
         let (_, printed, _) = status.envs([("PILLION_BOOTSTRAP", closed.address().to_string())]).output().await?;
         ensure!(printed.contains("has 2000 bytes") && printed.contains("(recorded "), "{printed}");

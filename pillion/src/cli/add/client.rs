@@ -1,8 +1,11 @@
 //! `pillion add client`: creates a Kafka client's user and ACLs, and prints its settings.
 
+use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use pillion_client::{AclPermission, ErrorCode, ScramMechanism};
 
@@ -19,7 +22,7 @@ const ITERATIONS: u16 = 4096;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion add client billing --consume 'outbox.event.*' > billing.properties
+  pillion add client billing --consume 'outbox.event.*' --output billing.properties
   pillion add client reports --consume outbox.event.order --group reports-v2 --format java
   pillion add client importer --produce prices --format json
 
@@ -35,6 +38,9 @@ pub(super) struct AddClient {
     /// Form of the printed settings
     #[arg(long, value_name = "FORMAT", default_value = "properties")]
     format: Format,
+    /// Write the settings to this new file, which only you can read, instead of printing them
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClientFlags,
 }
@@ -83,19 +89,27 @@ impl AddClient {
         if user::find(&admin, &self.name).await?.is_some() {
             return Ok(writeln!(
                 std::io::stderr(),
-                "User {} has these rights now, and keeps its password.",
+                "User {0} has these rights now, and keeps its password. For a new one, run `pillion user set-password {0}`.",
                 self.name
             )?);
         }
+        // The password is written first, so that no user is left whose password nobody has.
         let password = password::generate();
+        self.write(&settings(self.format, (address, protocol), (&self.name, &password)))?;
         for &mechanism in ScramMechanism::ALL {
             if let Err(error) = admin.set_scram_credential(&self.name, mechanism, &password, ITERATIONS).await {
                 bail!("{error}. Run `pillion user delete {} --if-exists`, and then this command again", self.name);
             }
         }
-        write!(std::io::stdout(), "{}", settings(self.format, (address, protocol), (&self.name, &password)))?;
         let trust = if protocol == "SASL_SSL" { " Also give the client the broker's CA certificate." } else { "" };
         Ok(writeln!(std::io::stderr(), "Created user {}. Keep these settings secret.{trust}", self.name)?)
+    }
+
+    fn write(&self, settings: &str) -> Result<()> {
+        let Some(path) = &self.output else { return Ok(write!(std::io::stdout(), "{settings}")?) };
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        let written = file.and_then(|mut file| file.write_all(settings.as_bytes()));
+        written.with_context(|| format!("cannot create {}, so the user was not created", path.display()))
     }
 }
 

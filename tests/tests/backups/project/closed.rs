@@ -58,10 +58,10 @@ async fn neither_port_serves_anything_but_health_and_metrics_without_a_login() -
 async fn an_added_client_has_only_its_rights_and_a_console_link_works_once() -> Result<()> {
     let project = Project::hosted("").await?;
     let running = project.run_with_history().await?;
-    fs::write(
-        project.path("billing"),
-        project.command("add client billing --consume outbox.event.*").succeed().await?,
-    )?;
+    for topic in ["prices", "outbox.event.*"] {
+        project.command(&format!("add client billing --output billing --consume {topic}")).succeed().await?;
+    }
+    assert!(project.command("add client other --output billing --consume t").fail().await?.contains("File exists"));
     let client = |line: &str| outsider(&running, line).arg("--command-config").arg(project.path("billing"));
     assert_eq!(client(&format!("consume {EVENTS} --group billing --count 3")).succeed().await?, lines(1..=3));
     assert!(client(&format!("produce {EVENTS}")).input("4\n").fail().await?.to_lowercase().contains("authoriz"));
@@ -95,8 +95,9 @@ async fn the_local_credential_is_private_and_ends_with_its_process() -> Result<(
     project.stop(running).await?;
 
     // This command is open on any other directory.
+    fs::remove_dir_all(project.path("pillion-data"))?;
+    project.command("restore").succeed().await?;
     let running = project.command("broker").start().await?;
-    running.until_ready().await?;
     outsider(&running, "topic list").fail().await?;
     assert_eq!(running.get("/api/overview").await?.status, 200);
     fs::write(project.path(CREDENTIAL), earlier)?;
@@ -138,7 +139,9 @@ async fn a_directory_that_clients_have_used_without_a_login_needs_a_choice() -> 
         outsider(&running, &line).input("1\n").succeed().await?;
         project.stop(running).await?;
         let refusal = project.command("run").fail().await?;
-        for words in [sign, &format!("\"PLAINTEXT://{address}\""), &format!("\"SASL_PLAINTEXT://{address}\"")] {
+        for words in
+            [sign, "machine.toml", &format!("\"PLAINTEXT://{address}\""), &format!("\"SASL_PLAINTEXT://{address}\"")]
+        {
             assert!(refusal.contains(words), "{refusal}");
         }
     }

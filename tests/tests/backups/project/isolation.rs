@@ -83,6 +83,7 @@ async fn a_single_login_ignores_the_owners_search_path_and_doctor_names_its_risk
     // These are the manual's steps to two logins.
     project.has_two_logins = true;
     let running = project.run().await?;
+    assert!(project.command("doctor").output().await?.1.contains("the replication login relay"));
     for name in SERVICES {
         let revoke = "DROP OWNED BY relay; GRANT CONNECT ON DATABASE orders, payments TO relay";
         project.postgres.connect_to(name).await?.batch_execute(revoke).await?;
@@ -90,7 +91,8 @@ async fn a_single_login_ignores_the_owners_search_path_and_doctor_names_its_risk
     project.send(4..=4).await?;
     project.assert_delivered(&running, 4).await?;
     until_healthy(&running).await?;
-    assert!(!project.command("doctor").succeed().await?.contains("relay, which"));
+    let diagnosis = project.command("doctor").succeed().await?;
+    assert!(!diagnosis.contains("relay, which") && !diagnosis.contains("the replication login relay"), "{diagnosis}");
     Ok(())
 }
 

@@ -98,7 +98,7 @@ async fn the_console_refuses_unlisted_host_names_beyond_loopback() -> Result<()>
     let port = project._ports[1].address().port();
     // Pillion treats the mapped form of the loopback address as a public one.
     let _running = project.command("run").set([format!("ui.listen=[::ffff:127.0.0.1]:{port}")]).start().await?;
-    for (host, status) in [("host: foreign.test", 403), ("host: localhost", 200), ("host: 10.0.0.7", 200)] {
+    for (host, status) in [("host: foreign.test", 403), ("host: localhost", 401), ("host: 10.0.0.7", 401)] {
         let response = http::send(&format!("127.0.0.1:{port}"), "GET", "/api/overview", &[host], "").await?;
         assert_eq!(response.status, status, "{host}");
     }

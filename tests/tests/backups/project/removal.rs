@@ -36,7 +36,7 @@ async fn a_service_is_removed_only_when_unused_and_confirmed_and_can_be_added_ag
         .await?;
     let before = project.objects().await?;
     let plan = remove("service orders --dry-run").succeed().await?;
-    for line in ["no handler has taken: 3", "not published: 2", "dismissed: 1", "slot pillion_orders_backup_"] {
+    for line in ["no handler has taken: 3", "not published: 3", "dismissed: 1", "slot pillion_orders_backup_"] {
         assert!(plan.contains(line), "{plan}");
     }
     assert!(remove("service orders").fail().await?.contains("--yes"));
