@@ -170,7 +170,9 @@ impl Guard {
             return Err((StatusCode::UPGRADE_REQUIRED, "this console requires TLS; use https://\n").into_response());
         }
         let Some(login) = &self.login else { return Ok(self.watched.clone()) };
-        if self.has_open_monitoring && (is_metrics(path) || is_probe(path)) {
+        // Until its broker has started, a process can check no password and has no events. Its overview says why it waits.
+        let explains_start = path == "/api/overview" && self.watched.is_starting() && self.watched.broker().is_none();
+        if self.has_open_monitoring && (is_metrics(path) || is_probe(path) || explains_start) {
             return Ok(self.watched.seen_by(Viewer::Unrestricted));
         }
         let required = required_role(path);

@@ -104,6 +104,8 @@ impl Stage {
                 command.env_remove(&variable);
             }
         }
+        // Cargo adds its build of librdkafka, which has no SCRAM, and kcat would load it.
+        command.env_remove("LD_LIBRARY_PATH");
         command.args(&words[1..]).env("PATH", std::env::join_paths(paths)?).current_dir(self.folder.path());
         command.env("PILLION_LISTENERS", "PLAINTEXT://127.0.0.1:0").env("PILLION_UI_LISTEN", "127.0.0.1:0");
         command.env("XDG_CONFIG_HOME", self.folder.path());

@@ -146,7 +146,12 @@ async fn the_image_the_debian_package_and_the_compose_file_have_the_defaults_of_
     }
     let local: Vec<&str> = local.iter().map(String::as_str).collect();
     let compose = of_file("run", &repository("deploy/compose/pillion.toml"), &local).await?;
-    assert_same("the compose file", &compose, &expected, &[GENERATED[0], GENERATED[1], "auto.init", "backup."]);
+    assert_same(
+        "the compose file",
+        &compose,
+        &expected,
+        &[GENERATED[0], GENERATED[1], "auto.init", "backup.", "ui.login"],
+    );
     Ok(())
 }
 

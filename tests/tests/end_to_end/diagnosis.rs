@@ -26,7 +26,7 @@ impl Scene {
         let (broker, console) = (HeldPort::any()?, HeldPort::any()?);
         let (url, listener, page) = (postgres.url(), broker.address(), console.address());
         let file = format!(
-            "postgres.url = '{url}'\nlisteners = '{listener}'\nui.listen = '{page}'\nlog.min.free.bytes = 0\nauto.init = true\n{settings}"
+            "postgres.url = '{url}'\nlisteners = 'PLAINTEXT://{listener}'\nui.listen = '{page}'\nlog.min.free.bytes = 0\nauto.init = true\n{settings}"
         );
         std::fs::write(directory.path().join("pillion.toml"), file)?;
         Ok(Self { client: postgres.connect().await?, postgres, directory, broker, _console: console })
@@ -151,7 +151,8 @@ async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Resul
     ] {
         assert_eq!(scene.reports(&format!("{command} {files}"), text).await?, 0, "{command}");
     }
-    // The credentials never go to an address that was given.
+    // The files' credentials never go to an address that was given. Elsewhere, a command has no local credential either.
+    let files = format!("{files} --set log.dirs=elsewhere");
     let given = format!("status {files} --timeout 1s -b {}", scene.broker.address());
     scene.command(&given).fail().await?;
     let without = format!("status {files} --timeout 1s --set super.users=User:other");

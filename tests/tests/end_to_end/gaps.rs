@@ -191,7 +191,8 @@ async fn doctor_names_the_grant_that_a_recovery_needs_to_read_the_topics() -> Re
     let mut running =
         scene.run(&format!("{acls} --set allow.everyone.if.no.acl.found=true --set ui.login=false")).await?;
     running.cli("acl grant ANONYMOUS --connector").succeed().await?;
-    let doctor = format!("doctor -b {}", running.address());
+    // Beside the data directory, doctor would use the local credential.
+    let doctor = format!("doctor --set log.dirs=elsewhere -b {}", running.address());
     scene.reports(&doctor, "--operation read --topic 'outbox.*'").await?;
     running.cli("acl grant ANONYMOUS --operation read --topic outbox.*").succeed().await?;
     assert!(!scene.command(&doctor).output().await?.1.contains("may not read"));

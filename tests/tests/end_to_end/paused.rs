@@ -120,7 +120,7 @@ fn the_connectors_of_the_shipped_manifests_stay_ready_while_they_are_paused() ->
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     for file in ["kubernetes/sidecar.yaml", "kubernetes/shared-broker.yaml"] {
         let manifest = std::fs::read_to_string(deploy.join(file))?;
-        let connectors = manifest.matches("name: PILLION_POSTGRES").count();
+        let connectors = manifest.matches("name: PILLION_POSTGRES\n").count();
         assert!(connectors > 0 && manifest.matches("/readyz?part=service").count() == connectors, "{file}");
     }
     Ok(())

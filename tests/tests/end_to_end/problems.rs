@@ -109,7 +109,7 @@ async fn a_long_transaction_an_idle_server_and_a_standby_raise_nothing() -> Resu
     let scene = Scene::new("").await?;
     let mut running = scene.run("").await?;
     let standby = format!(
-        "run --data-dir other --set listeners=127.0.0.1:0 --set ui.listen=127.0.0.1:0 --set bootstrap.servers={}",
+        "run --data-dir other --set listeners=PLAINTEXT://127.0.0.1:0 --set ui.listen=127.0.0.1:0 --set bootstrap.servers={}",
         running.address()
     );
     let mut standby = scene.command(&standby).start().await?;

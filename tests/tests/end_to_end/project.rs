@@ -58,7 +58,8 @@ async fn the_file_is_never_overwritten_and_is_checked_like_a_start() -> Result<(
     assert!(check("").output().await?.1.contains("DATABASE_URL is not set"));
     let url = "postgresql://relay@db/shop";
     assert_eq!(check(url).succeed().await?.trim(), "the configuration is valid");
-    let risky = ["listeners=0.0.0.0:9092", "ui.listen=0.0.0.0:9180", "log.durability=async"];
+    let risky =
+        ["listeners=PLAINTEXT://0.0.0.0:9092", "ui.listen=0.0.0.0:9180", "ui.login=false", "log.durability=async"];
     let warnings = check(&format!("{url}?schema=shop")).set(risky).succeed().await?;
     for expected in ["does not select", "without authentication", "console has no authentication", "power failure"] {
         assert!(warnings.contains(expected), "{expected}: {warnings}");

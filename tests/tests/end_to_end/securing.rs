@@ -43,7 +43,7 @@ impl Deployment {
         for id in 0..size {
             let (node, url) = (&this.nodes[id], this.postgres.url());
             let mut settings = format!(
-                "node.id = {id}\nlisteners = '{}'\npostgres.url = '{url}'\nauto.init = true\nui.listen = '127.0.0.1:0'\n\
+                "node.id = {id}\nlisteners = 'PLAINTEXT://{}'\npostgres.url = '{url}'\nauto.init = true\nui.listen = '127.0.0.1:0'\n\
                  log.min.free.bytes = 0\n",
                 node.open.address()
             );

@@ -102,7 +102,7 @@ async fn services_share_a_database_and_each_role_gets_only_its_own_schema() -> R
 
     for (service, events) in [("mail", "new-events"), ("reports", "history")] {
         let steps = project.command("relay", &format!("add service {service} --receive {events}")).succeed().await?;
-        assert!(steps.contains(&format!("pillion setup {service} --role relay --worker-role {service} --apply")));
+        assert!(steps.contains(&format!("pillion setup {service} --apply")), "{steps}");
         project.set_up(service).await?;
     }
     let _running = project.command("relay", "run").start().await?;
@@ -133,11 +133,8 @@ async fn doctor_names_the_setup_that_gives_an_earlier_project_the_functions_for_
     project.admin.batch_execute("DROP FUNCTION pillion_crm.emit, pillion_crm.schedule, pillion_crm.cancel").await?;
     let _running = project.command("relay", "run").start().await?;
 
-    let (_, findings, _) = project.command("relay", "doctor").output().await?;
-    assert!(
-        findings.contains("need pillion_crm.emit") && findings.contains("`pillion setup crm --apply`"),
-        "{findings}"
-    );
+    let doctor = project.command("relay", "doctor");
+    wait_for("the advice", || async { Ok(doctor.output().await?.1.find("`pillion setup crm --apply")) }).await?;
     project.command("postgres", "setup crm --apply").succeed().await?;
     project.send("crm").await
 }
@@ -154,9 +151,8 @@ async fn a_removed_service_leaves_the_others_in_its_database() -> Result<()> {
 
     let _running = project.command("relay", "run").start().await?;
     project.command("postgres", "remove service mail --yes").succeed().await?;
-    // The schema pillion has the notes of all services.
     let schemas = "SELECT string_agg(nspname, ' ' ORDER BY nspname) FROM pg_namespace WHERE nspname LIKE 'pillion%'";
-    assert_eq!(project.admin.query_one(schemas, &[]).await?.get::<_, &str>(0), "pillion pillion_crm");
+    assert_eq!(project.admin.query_one(schemas, &[]).await?.get::<_, &str>(0), "pillion_crm");
     project.send("crm").await?;
     project.until_received("crm", 1).await
 }

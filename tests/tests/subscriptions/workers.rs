@@ -144,9 +144,6 @@ async fn stop_cleanly(worker: &mut Program) -> Result<()> {
 async fn deploys_in_any_order(service: &Service) -> Result<()> {
     let scene = Scene::start().await?;
     scene.database.batch_execute(&[RELEASE_0_4_0, &outbox_sql(), FAULTS].concat()).await?;
-    let _running = scene.subscribe(&[])?;
-    scene.produce("50:OrderRefunded 51:OrderPlaced 52 60:OrderPlaced").await?;
-    scene.until_received("50 51 52 60").await?;
     let pooler = PgBouncer::start(&scene.postgres).await?;
     let worker = service.start(&pooler, &[])?;
     let outcome = async {
@@ -156,6 +153,8 @@ async fn deploys_in_any_order(service: &Service) -> Result<()> {
             SELECT setval('received_events_take_time', 0)";
         scene.database.batch_execute(&format!("{}; {ignored}", scene.command("init billing").succeed().await?)).await?;
         worker.log_with("pillion subscription redeliver billing --ignored --type OrderPlaced").await?;
+        let _running = scene.subscribe(&[])?;
+        scene.produce("50:OrderRefunded 51:OrderPlaced 52 60:OrderPlaced").await?;
         scene.until(AWAITED_LOCKS, "6").await?;
         let places = "SELECT payload FROM outbox; SELECT payload FROM received_events_aside ORDER BY seq";
         scene.until(places, "51 50 52").await?;

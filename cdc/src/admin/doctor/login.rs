@@ -30,7 +30,7 @@ pub async fn excess_rights(url: &PostgresUrl, tables: &[TableName]) -> Result<Op
     let query = format!(
         "SELECT 1 FROM pg_roles r WHERE rolname = {} AND (rolsuper OR rolcreaterole OR EXISTS (
             SELECT FROM pg_shdepend JOIN pg_database d ON d.oid = dbid
-            WHERE datname = current_database() AND refclassid = r.tableoid AND refobjid = r.oid))",
+            WHERE datname = current_database() AND refclassid = 'pg_authid'::regclass AND refobjid = r.oid))",
         literal(role)
     );
     Ok(ask(control.client(), &query).await?.first().map(|_| {

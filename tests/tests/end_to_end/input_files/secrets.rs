@@ -37,7 +37,7 @@ async fn errors_in_files_name_the_place_and_not_the_value() {
         ("a.json", "{\"database.password\": @@}", "line 1 column 23, at or after the key database.password"),
         ("a.json", "{\"name\": \"a\",\n\"@@\": \"x\"}", "the key on line 2"),
         ("a.properties", "ssl.keystore.password=@@", "ssl.keystore.password"),
-        ("a.properties", "sasl.jaas.config=a.B required \\ \n password=\"@@\";", "sasl.jaas.config"),
+        ("a.properties", "sasl.jaas.config=a.B required \\ \n password=\"@@\";", "unknown key"),
         ("a.properties", "database.password=\n@@", "the key on line 2"),
         ("a.properties", "num.partitions=3\\\ndatabase.password=@@", "database.password=********"),
         ("a.properties", "debezium.sink.type=kafka\n@@", "the key on line 2"),
