@@ -44,7 +44,8 @@ class Side:
         self.source = ["--postgres", postgres.url, "--slot", self.slot, "--publication", self.slot]
         self.init()
         limited = stack.enter_context(memory_limited(program.resolve(), folder))
-        self.command = [limited, "run", *self.source, f"--listen=PLAINTEXT://{self.broker}", f"--data-dir={folder}/data"]
+        self.command = [limited, "run", *self.source, f"--listen=PLAINTEXT://{self.broker}"]
+        self.command += ["--data-dir", folder / "data"]
         self.command += [f"--set={it}" for it in (f"ui.listen={self.console}", "log.min.free.bytes=0", *settings)]
 
     def init(self):

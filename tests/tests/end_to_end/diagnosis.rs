@@ -154,7 +154,7 @@ async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Resul
     // The files' credentials never go to an address that was given. Elsewhere, a command has no local credential either.
     let files = format!("{files} --set log.dirs=elsewhere");
     let given = format!("status {files} --timeout 1s -b {}", scene.broker.address());
-    scene.command(&given).fail().await?;
+    scene.command(&given).envs([("PILLION_DATA_DIR", "elsewhere")]).fail().await?;
     let without = format!("status {files} --timeout 1s --set super.users=User:other");
     assert_eq!(scene.reports(&without, "have no credentials").await?, 1);
     running.terminate().await

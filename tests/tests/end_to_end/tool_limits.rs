@@ -36,8 +36,11 @@ async fn consume_stays_small_on_many_highly_compressed_partitions() -> Result<()
     for _ in 0..RECORDS {
         assert_eq!(lines.next_line().await?.as_deref(), Some("900000"));
     }
-    let kilobytes = Process::new(child.id().context("it runs")?).peak_resident_bytes()? >> 10;
-    assert!(kilobytes < 80 << 10, "{kilobytes} kB for 144 MB of records");
+    // The code of a debug build is most of its resident memory, and varies with the page cache.
+    let process = Process::new(child.id().context("it runs")?);
+    let code = process.resident_bytes()?.saturating_sub(process.approximate_own_bytes()?);
+    let kilobytes = process.peak_resident_bytes()?.saturating_sub(code) >> 10;
+    assert!(kilobytes < 32 << 10, "{kilobytes} kB for 144 MB of records");
     Ok(())
 }
 

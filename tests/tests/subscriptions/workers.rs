@@ -150,6 +150,7 @@ async fn deploys_in_any_order(service: &Service) -> Result<()> {
         worker.log_with("run `pillion setup --apply`").await?;
         let ignored =
             "INSERT INTO received_events_types (name, ignored_by, ignored) VALUES ('OrderPlaced', 'limit', 3);
+            INSERT INTO received_events_owner (name, token) VALUES ('billing', 0);
             SELECT setval('received_events_take_time', 0)";
         scene.database.batch_execute(&format!("{}; {ignored}", scene.command("init billing").succeed().await?)).await?;
         worker.log_with("pillion subscription redeliver billing --ignored --type OrderPlaced").await?;
