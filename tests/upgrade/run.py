@@ -43,12 +43,8 @@ cluster.postgres = "{url}"
 cluster.session.timeout.ms = 10000
 replica.lag.time.max.ms = 10000
 """
-# The changelog names the first. The others have the new login.
-CHANGED_SETTINGS = {
-    "connector.billing.message.prefix",
-    "connector.billing.postgres.url",
-    "subscription.billing.postgres.url",
-}
+# The changelog has a step for each.
+CHANGED_SETTINGS = {"message.prefix", "connector.billing.postgres.url", "subscription.billing.postgres.url"}
 BAD_ROW = """
 INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order line', 'bad', 'Added', '{"number": 1}')
 """
@@ -198,8 +194,15 @@ class Upgrade:
             node.wait_until_ready()
             if node is leader and not self.is_project:
                 self._run_inits(program)
+                wait_for("the subscription to resume", self._is_healthy, pause=1)
             self.wait_for_traffic()
         self.replaced_ms = time.time() * 1000
+
+    def _is_healthy(self) -> bool:
+        try:
+            return bool(self.leader().command("doctor"))
+        except Failed:
+            return False
 
     def settings(self) -> dict[str, Any]:
         return {one["key"]: one["value"] for one in json.loads(self.nodes[0].command("config --json"))}
