@@ -53,7 +53,11 @@ FROM system AS saga-root
 RUN --mount=from=programs,source=shop,target=/shop bash /image-root.sh /image/saga /shop
 
 FROM system AS pillion-root
-RUN --mount=from=programs,source=pillion,target=/pillion mkdir -p /image/data && bash /image-root.sh /image/pillion /pillion
+RUN --mount=from=programs,source=pillion,target=/pillion bash /image-root.sh /image/pillion /pillion
+# A new volume takes its owner and mode from these directories. Their group is root, because `docker run --user UID` and
+# OpenShift run other users in it. The second line has those of the common Kafka images, for kafka.environment=true.
+RUN cd /image/pillion && install -d -o 10001 -g 0 -m 770 var/lib/pillion var/backups/pillion \
+    var/lib/kafka/data bitnami/kafka kafka tmp/kraft-combined-logs tmp/kafka-logs
 
 FROM scratch AS saga
 COPY --from=saga-root /image/saga/ /
@@ -81,16 +85,6 @@ CMD ["/etc/kafka/docker/run"]
 
 FROM scratch AS pillion
 COPY --from=pillion-root /image/pillion/ /
-# A separate COPY, because only a directory that COPY creates gets the given owner. The group is root, because
-# `docker run --user UID` and OpenShift run other users in it.
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/lib/pillion
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/backups/pillion
-# The data directories of the common Kafka images, for kafka.environment=true: a new volume takes its owner from here.
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /var/lib/kafka/data
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /bitnami/kafka
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /kafka
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /tmp/kraft-combined-logs
-COPY --from=pillion-root --chown=10001:0 --chmod=770 /image/data /tmp/kafka-logs
 COPY deploy/image/pillion.toml /etc/pillion/pillion.toml
 USER 10001:10001
 EXPOSE 9092 9180 9181

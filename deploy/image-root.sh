@@ -8,8 +8,6 @@ set -euo pipefail
 root=$1
 shift
 install -d "$root"/{etc/ssl/certs,usr/local/bin}
-# The parents of the data directories. If COPY created them, they would get the mode of those, and exclude other users.
-install -d "$root"/{var/lib/kafka,var/backups,bitnami,etc/pillion}
 install -d -m 1777 "$root/tmp"
 install -t "$root/usr/local/bin" "$@"
 
