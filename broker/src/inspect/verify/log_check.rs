@@ -14,6 +14,7 @@ use super::transactions::OpenTransactions;
 use crate::storage::in_words;
 use crate::storage::log::CLEANED_OFFSET;
 use crate::storage::log::format::leader_epoch_checkpoint;
+use crate::storage::names::CATALOGUE_DIRECTORY;
 
 pub(super) const RESTORE: &str = "move the partition's files aside and restore them from a backup or a replica";
 const CUT: &str =
@@ -50,8 +51,10 @@ impl LogCheck {
         let epochs = small_file::read_text(&directory.join("leader-epoch-checkpoint")).unwrap_or_default();
         Self {
             directory: directory.to_owned(),
-            // A member of a replica set may have copied its leader's gaps.
-            is_compacted: known.cleaned_to.is_some() || directory.join(CLEANED_OFFSET).exists(),
+            // A member of a replica set may have copied its leader's gaps, and no checkpoint file lists the catalogue.
+            is_compacted: known.cleaned_to.is_some()
+                || directory.join(CLEANED_OFFSET).exists()
+                || directory.ends_with(CATALOGUE_DIRECTORY),
             known,
             epochs: leader_epoch_checkpoint::decode(&epochs).unwrap_or_default(),
             last_epoch: -1,
