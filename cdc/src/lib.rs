@@ -50,8 +50,8 @@ pub use capture::{CaptureOptions, TransformOptions, capture_settings, check_tran
 pub use catalog::Source;
 pub use config::{
     Autocreate, ConfigError, ConnectorConfig, Converters, DEFAULT_BOOTSTRAP, DebeziumOutbox, Delivery, Deployment,
-    GivenKeys, KafkaOptions, OnError, OnFailure, OnPartitionsChanged, RecoveryOptions, ScheduleOptions, SnapshotMode,
-    SourceMode, SourceOptions, TopicCreation, TopicCreationError, TopicSettings, connector_settings,
+    GivenKeys, KafkaOptions, OnError, OnFailure, RecoveryOptions, ScheduleOptions, SnapshotMode, SourceMode,
+    SourceOptions, TopicCreation, TopicCreationError, TopicSettings, connector_settings,
 };
 pub use connector::renaming::{former_connector, introduce};
 pub use connector::{ConnectorError, RowPosition, recovery};
@@ -72,7 +72,7 @@ pub use status::Flow;
 pub use status::Obstacle;
 pub use status::ScheduleStatus;
 pub use status::contexts::UnreadableContexts;
-pub use status::moved_keys::MovedKeys;
+pub use status::unused_partitions::UnusedPartitions;
 pub use status::{
     Pause, Snapshot, StaleState, Staleness, State, Status, TableOperation, TableSnapshot, TableSnapshotState,
     TableStatus,

@@ -18,12 +18,12 @@ mod flow;
 mod gap;
 pub(crate) mod ignored_messages;
 mod lineage;
-pub(crate) mod moved_keys;
 mod schedule;
 mod stream;
 mod table_restore;
 mod tables;
 pub(crate) mod untraced;
+pub(crate) mod unused_partitions;
 
 pub use flow::{Flow, Obstacle};
 pub(crate) use lineage::Lineage;
@@ -135,13 +135,14 @@ struct Shared {
     ignored_messages: Mutex<ignored_messages::IgnoredMessages>,
     unreadable_contexts: Mutex<contexts::UnreadableContexts>,
     untraced_events: Mutex<untraced::UntracedEvents>,
-    moved_keys: Mutex<Vec<moved_keys::MovedKeys>>,
+    unused_partitions: Mutex<Vec<unused_partitions::UnusedPartitions>>,
     destinations: Mutex<destinations::Destinations>,
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
+    pruned_until: Mutex<Option<std::time::SystemTime>>,
     progress: ProgressHeaders,
     table_restore: table_restore::TableRestore,
     lineage: lineage::SharedLineage,
@@ -400,6 +401,15 @@ impl Status {
     /// An outbox table whose rows were published without a key, because it lacks the default key column.
     pub fn keyless_table(&self) -> Option<String> {
         self.progress().keyless_table()
+    }
+
+    /// The time up to which this process has pruned the rows whose retention had ended; `None` before it has pruned any.
+    pub(crate) fn pruned_until(&self) -> Option<std::time::SystemTime> {
+        *self.shared.pruned_until.lock()
+    }
+
+    pub(crate) fn set_pruned_until(&self, time: std::time::SystemTime) {
+        *self.shared.pruned_until.lock() = Some(time);
     }
 
     /// Sets the result of [`prune_error`].

@@ -52,7 +52,7 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
     Row::new("producer.compression.type", codec(), "none", field!(compression),
         "the codec with which the connector compresses its batches"),
     Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "original", field!(keeps_original_partitions),
-        "with on.partitions.changed=allow, the partitions for a captured table's keys: all current ones, or those that the topic had at first"),
+        "the partitions for an outbox's keys: those that the topic had at first, or all current ones from a start at which its groups have caught up"),
     Row::new("max.routed.partitions", routed_partitions(), "800", field!(routed_partitions_max),
         "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; such a row becomes a dead letter with on.error=dead-letter, and otherwise fails the connector"),
 ]);

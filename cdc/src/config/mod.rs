@@ -68,18 +68,6 @@ pub enum OnFailure {
     Pause,
 }
 
-/// What happens when a topic has another number of partitions than when the connector began to publish to it, which
-/// moves keys to other partitions (`on.partitions.changed`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum OnPartitionsChanged {
-    /// The connector stops before the first record that would go by the new number: who reads must be through with the
-    /// old partitions first, or it sees a key's events out of order.
-    Stop,
-    /// Keys go where the new number puts them.
-    #[default]
-    Allow,
-}
-
 /// Everything a connector needs to know. Fields say the option's name, its unit and its default.
 #[derive(Debug, Clone)]
 pub struct ConnectorConfig {
@@ -132,8 +120,6 @@ pub struct ConnectorConfig {
     pub router: RouterOptions,
     /// `topic.creation.*`: how topics are made that are missing. Default: as the broker makes them.
     pub topic_creation: TopicCreation,
-    /// `on.partitions.changed`: `stop` or `allow` (default).
-    pub on_partitions_changed: OnPartitionsChanged,
     /// `delivery`: `exactly-once` (default) or `at-least-once`.
     pub delivery: Delivery,
     /// `on.error`: `stop` (default), `skip` or `dead-letter`.
@@ -238,7 +224,6 @@ impl ConnectorConfig {
             given: GivenKeys::default(),
             router: RouterOptions::default(),
             topic_creation: TopicCreation::default(),
-            on_partitions_changed: OnPartitionsChanged::default(),
             delivery: Delivery::default(),
             on_error: OnError::default(),
             on_failure: OnFailure::default(),

@@ -6,8 +6,7 @@ use pillion_settings::Kind::{Int, List, Long, Text};
 use pillion_settings::{Description, Form, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 
 use super::{
-    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, OnPartitionsChanged, debezium, kafka, recovery,
-    schedule, source, tables,
+    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, debezium, kafka, recovery, schedule, source, tables,
 };
 use crate::postgres::Lsn;
 use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
@@ -46,9 +45,6 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
         "the number of partitions for topics that the connector creates"),
     Row::checked("topic.creation.default.replication.factor", text(COUNT).kind(Int), "-1",
         "the replication factor for topics that the connector creates"),
-    Row::new("on.partitions.changed", choice(&[("stop", OnPartitionsChanged::Stop), ("allow", OnPartitionsChanged::Allow)]).verbatim(),
-        "allow", field!(on_partitions_changed),
-        "the action when a topic gains partitions, which moves keys to other partitions and can reorder their events"),
     Row::new("delivery", choice(&[("exactly-once", Delivery::ExactlyOnce), ("at-least-once", Delivery::AtLeastOnce)]).verbatim(),
         "exactly-once", field!(delivery),
         "the delivery guarantee; exactly-once uses Kafka transactions and a progress record"),

@@ -124,12 +124,6 @@ impl Accumulator {
             self.unrouted += 1;
             return Ok(true);
         }
-        if let Some(now) = queue.changed.filter(|_| queue.would_move(&pending)) {
-            let (topic, before) = (topic.to_owned(), queue.slots.len());
-            let error = ProduceError::PartitionsChanged { topic, before, now };
-            self.gate.fail(pending.transaction, &AbortCause::of_record(&error));
-            return Err(Box::new((pending, error)));
-        }
         let limit = self.settings.batch_size;
         let partitions = &self.partitions;
         let (transaction, bytes) = (pending.transaction, pending.bytes);
@@ -184,15 +178,9 @@ impl Accumulator {
         let Some(known) = cluster.topic(name).filter(|topic| topic.is_usable()) else { return };
         let Some(queue) = self.topics.get_mut(name) else { return };
         if queue.slots.first().is_some_and(|slot| self.partitions[*slot].is_deleted(cluster)) {
-            queue.changed = None;
             return;
         }
         let topic_id = self.settings.keeps_topics.then_some(known.id);
-        let (before, now) = (queue.slots.len(), known.partitions.len());
-        queue.changed = (self.settings.keeps_partitions && before > 0 && before != now).then_some(now);
-        if queue.changed.is_some() {
-            return;
-        }
         for index in queue.slots.len()..known.partitions.len() {
             queue.slots.push(self.partitions.len());
             let (topic, index) = (known.name.clone(), index as i32);

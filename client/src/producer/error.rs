@@ -42,16 +42,6 @@ pub enum ProduceError {
         /// The partition asked for.
         partition: i32,
     },
-    /// The topic has another number of partitions than when the producer began to send to it, and keys must stay.
-    #[error("topic {topic} has {now} partitions but had {before}, so keys would move to other partitions")]
-    PartitionsChanged {
-        /// The topic's name.
-        topic: String,
-        /// How many it had.
-        before: usize,
-        /// How many it has.
-        now: usize,
-    },
     /// The broker refused the batch for good.
     #[error("producing to {topic}-{partition} failed with {code}{}", detail(.message))]
     Broker {
@@ -133,7 +123,7 @@ impl ProduceError {
             Self::DeliveryTimeout { .. } => Some(ErrorCode::RequestTimedOut),
             Self::Connection(error) => error.error_code(),
             Self::TransactionAborted { source } => source.error_code(),
-            Self::PartitionsChanged { .. } | Self::Records(_) | Self::Closed => None,
+            Self::Records(_) | Self::Closed => None,
         }
     }
 }

@@ -85,7 +85,6 @@ impl Producer {
             request_timeout: client.config.request_timeout,
             compression: config.compression,
             idempotent,
-            keeps_partitions: config.keeps_partitions,
             keeps_topics: client.connector.config.keeps_topics,
             backoff: client.connector.backoff,
             random: rand::random,

@@ -22,8 +22,6 @@ pub(super) struct Settings {
     pub(super) request_timeout: Duration,
     pub(super) compression: Compression,
     pub(super) idempotent: bool,
-    /// Whether keys must stay in their partitions.
-    pub(super) keeps_partitions: bool,
     /// Whether records fail once their topic is deleted or recreated.
     pub(super) keeps_topics: bool,
     pub(super) backoff: Backoff,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pillion_cdc::{
-    Flow, Gap, GapCause, MovedKeys, Obstacle, Snapshot, StaleState, Staleness, State, TableSnapshot,
-    TableSnapshotState, UnreadableContexts,
+    Flow, Gap, GapCause, Obstacle, Snapshot, StaleState, Staleness, State, TableSnapshot, TableSnapshotState,
+    UnreadableContexts, UnusedPartitions,
 };
 
 use super::problem::age_of;
@@ -19,8 +19,6 @@ const HOLDER_TIME: Duration = Duration::from_secs(300);
 const SWITCH_TIME: Duration = Duration::from_secs(60);
 /// The time for which an unreadable trace context is reported.
 const CONTEXT_TIME_MS: i64 = 3_600_000;
-/// The time for which keys that have moved are reported.
-const MOVED_KEYS_TIME_MS: i64 = 24 * 3_600_000;
 const TABLE_PROBLEMS_MAX: usize = 100;
 
 #[derive(Default)]
@@ -32,7 +30,7 @@ pub(super) struct Facts {
     pub(super) prune_error: Option<String>,
     pub(super) ignored_messages: u64,
     pub(super) contexts: UnreadableContexts,
-    pub(super) moved_keys: Vec<MovedKeys>,
+    pub(super) unused_partitions: Vec<UnusedPartitions>,
     pub(super) gap: Option<Gap>,
     pub(super) captures_tables: bool,
 }
@@ -51,7 +49,7 @@ pub(super) fn check(
         prune_error: status.prune_error(),
         ignored_messages: status.ignored_messages(),
         contexts: status.unreadable_contexts(),
-        moved_keys: status.moved_keys(),
+        unused_partitions: status.unused_partitions(),
         gap: status.accepted_gap(),
         captures_tables: config.capture.is_enabled(),
     };
@@ -119,11 +117,18 @@ pub(super) fn problems(subject: &Subject, facts: &Facts, now_ms: i64) -> Vec<Pro
         problems
             .push(codes::MESSAGES_IGNORED.of(subject, format!("{} since the process started", facts.ignored_messages)));
     }
-    for MovedKeys { topic, time_ms, detail } in &facts.moved_keys {
-        if now_ms - time_ms < MOVED_KEYS_TIME_MS {
-            let detail = format!("{} ago, {detail}", age_of(*time_ms, now_ms));
-            problems.push(codes::KEYS_MOVED.of(subject, detail).revealing(Some(topic), None));
-        }
+    for UnusedPartitions { topic, used, total, obstacle } in &facts.unused_partitions {
+        let detail = format!("only {used} of the {total} partitions of {topic} get events");
+        let problem = match obstacle {
+            _ if facts.captures_tables => codes::PARTITIONS_UNUSED.of(subject, detail).with_fix(
+                "A captured row always stays in its partition. To use them all, delete the topic; the table is then published again.",
+            ),
+            Some(obstacle) => codes::PARTITIONS_UNUSED
+                .of(subject, format!("{detail}, because {obstacle}"))
+                .with_fix("Let those groups catch up, or delete the unused ones, and restart pillion."),
+            None => codes::PARTITIONS_UNUSED.of(subject, detail),
+        };
+        problems.push(problem.revealing(Some(topic), None));
     }
     if let Some(gap @ Gap { id, time_ms, .. }) = &facts.gap {
         let detail = format!("{} ago, {}", age_of(*time_ms, now_ms), gap.descriptions().join("; later, "));

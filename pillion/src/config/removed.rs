@@ -4,7 +4,7 @@ use super::keys;
 
 const DEFAULTS: &str = "defaults";
 
-const REMOVED: [(&str, &str); 6] = [
+const REMOVED: [(&str, &str); 7] = [
     (
         DEFAULTS,
         "pillion has one set of defaults, which differs from those of 0.3 and 0.4. Take the upgrade steps for earlier releases \
@@ -23,6 +23,11 @@ const REMOVED: [(&str, &str); 6] = [
     (
         "group.added.partitions.reset",
         "this setting no longer exists, so remove it. A group always starts at the first record of an added partition",
+    ),
+    (
+        "on.partitions.changed",
+        "this setting no longer exists, so remove it. Keys stay in their partitions when a topic gains some. To move them once \
+         the readers have caught up, set topic.key.partitions=current",
     ),
     (
         "outbox.retention.basis",

@@ -13,7 +13,7 @@ use super::entries::{Id, Place};
 use super::report::Audit;
 use super::rows::{self, PLACE_COLUMNS};
 use super::{AuditError, Context};
-use crate::config::{ConnectorConfig, Delivery};
+use crate::config::ConnectorConfig;
 use crate::postgres::profile::HOLD_LOCK;
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ask};
@@ -131,8 +131,7 @@ impl<'a> Repair<'a> {
         let publisher = match &mut self.publisher {
             Some(publisher) => publisher,
             unconnected => {
-                let config = ConnectorConfig { delivery: Delivery::AtLeastOnce, ..self.context.config.clone() };
-                unconnected.insert(KafkaCluster::new(&config).connect(self.source).await?)
+                unconnected.insert(KafkaCluster::for_republishing(self.context.config).connect(self.source).await?)
             }
         };
         if self.known_topics.insert(Arc::clone(&event.topic)) {

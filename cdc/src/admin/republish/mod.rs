@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::dead_letter::letters_source;
 use super::holder::reader;
 use super::letters::{self, LetterError};
-use crate::config::{ConnectorConfig, Delivery, OnError};
+use crate::config::{ConnectorConfig, OnError};
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, TableName};
@@ -116,9 +116,7 @@ pub async fn republishes_older(
 /// # Errors
 /// [`RepublishError`] says where to go on.
 pub async fn republish(config: &ConnectorConfig, from: &RepublishFrom) -> Result<Republished, RepublishError> {
-    // Without a transactional id: the connector's own would fence it.
-    let at_least_once = ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config.clone() };
-    republish_with(config, from, &KafkaCluster::new(&at_least_once)).await
+    republish_with(config, from, &KafkaCluster::for_republishing(config)).await
 }
 
 /// [`republish`], to `cluster` instead.
@@ -195,7 +193,7 @@ pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool)
     let event = router.route(&layout, &row, now_ms).map_err(|error| failed(error.into()))?;
     let topic = event.topic.to_string();
     if !is_dry_run {
-        let cluster = KafkaCluster::new(&ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config.clone() });
+        let cluster = KafkaCluster::for_republishing(config);
         let source = SourceName { system_id, slot: config.slot.clone() };
         let publisher = cluster.connect(&source).await.map_err(RepublishError::Cluster)?;
         let (unacknowledged, published) = Default::default();

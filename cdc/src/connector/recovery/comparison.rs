@@ -24,7 +24,6 @@ use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::progress::gap::Gap;
-use crate::publish::progress_topic::Stored;
 use crate::readback::{Entry, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
 use crate::undone::{self, Records, UndoneError};
@@ -370,11 +369,19 @@ async fn undone_records(
         records => records?,
     };
     let found_now = losses.map_or(&[][..], Losses::records);
-    let is_own = |it: &&Records| diagnosis.stored.iter().flat_map(Stored::topics).any(|topic| topic == it.topic);
+    let own = own_topics(attempt, diagnosis).await?;
+    let is_own = |it: &&Records| own.contains(&it.topic);
     let earlier = Vec::from_iter(records.iter().filter(is_own).filter(|it| !found_now.contains(it)));
     let returned = Box::pin(ReturnedRows::find(attempt, outbox, &earlier)).await?;
     records.extend_from_slice(found_now);
     Ok((records, returned))
+}
+
+/// The names of the existing topics to which the connector has published records with keys.
+async fn own_topics(attempt: &Attempt<'_>, diagnosis: &Diagnosis) -> Result<Vec<String>> {
+    let Some(stored) = &diagnosis.stored else { return Ok(Vec::new()) };
+    let topics = stored.own_topics(attempt.client.admin().list_topics().await?);
+    Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
 /// Undone events that the subscriptions skip need a person only if something else may read their topics.
@@ -401,9 +408,7 @@ async fn lost_events(attempt: &Attempt<'_>, outbox: &Outbox<'_>, diagnosis: &Dia
     let Bound { xid, time_ms, .. } = diagnosis.assessment.bound;
     let from_ms = if xid.is_some() { time_ms } else { outbox.last_time_before(time_ms).await?.unwrap_or(0) };
     let (mut lost, mut is_complete) = (Vec::new(), true);
-    for topic in
-        diagnosis.stored.iter().flat_map(|it| it.topics()).filter(|it| *it != attempt.connector.dead_letter_topic)
-    {
+    for topic in own_topics(attempt, diagnosis).await?.iter().filter(|it| **it != attempt.connector.dead_letter_topic) {
         let mut ids = std::collections::VecDeque::new();
         let reading = tails::read(attempt, topic, from_ms, |record| {
             ids.extend(header(record, "id").map(tails::id_text));

@@ -167,8 +167,8 @@ impl Losses {
             losses: Self { ranges: known.iter().map(|records| records.ranges.len()).sum(), ..Self::default() },
             known,
         };
-        for topic in client.admin().list_topics().await? {
-            if topic.name != connector.dead_letter_topic && stored.topics().any(|own| own == topic.name) {
+        for topic in stored.own_topics(client.admin().list_topics().await?) {
+            if topic.name != connector.dead_letter_topic {
                 search.topic(&topic.name, &topic.topic_id.to_string()).await?;
             }
         }

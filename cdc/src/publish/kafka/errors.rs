@@ -5,7 +5,6 @@ use pillion_client::{
 };
 use pillion_trace_context::causes;
 
-use super::partition_counts::PartitionsChanged;
 use crate::progress::ReadingError;
 use crate::publish::PublishError;
 use crate::router::SIZE_LIMITS;
@@ -36,10 +35,6 @@ pub(super) fn of_produce(error: ProduceError) -> PublishError {
             PublishError::RecordRefused(format!("{}. {SIZE_LIMITS}", causes::text(&error)).into())
         }
         ProduceError::UnknownPartition { .. } | ProduceError::Records(_) => PublishError::RecordRefused(error.into()),
-        // Keys would move to other partitions, past what readers have not seen of them yet.
-        ProduceError::PartitionsChanged { topic, before, now } => {
-            PublishError::Refused(PartitionsChanged { topic, before, now }.into())
-        }
         ProduceError::TransactionAborted { ref source } => of_abort(&source.clone(), error),
         _ => of_code(error.error_code(), error),
     }

@@ -7,8 +7,8 @@ pub(crate) mod creation;
 mod epoch;
 mod errors;
 pub mod inspection;
+mod lagging_groups;
 mod last_commit;
-mod moved_keys;
 mod partition_counts;
 pub(crate) mod predecessor;
 pub(crate) mod progress_topic;
@@ -31,7 +31,7 @@ use pillion_client::{
 };
 
 use super::{Asked, Cluster, Delivered, PublishError, Publisher};
-use crate::config::{ConnectorConfig, Delivery, OnPartitionsChanged};
+use crate::config::{ConnectorConfig, Delivery};
 use crate::handle::Connector;
 use crate::progress::mark::letter_position;
 use crate::progress::{Progress, SourceName};
@@ -53,6 +53,8 @@ pub(crate) struct KafkaCluster {
     connector: Connector,
     /// Of all its publishers.
     partition_counts: Arc<Mutex<PartitionCounts>>,
+    /// Whether a command publishes events again. It has no transactional id, which would fence the connector.
+    is_republishing: bool,
     commit_limit: Arc<Mutex<CommitLimit>>,
     last_commit: LastCommit,
     /// The partition that has rejected the last publisher's epoch.
@@ -90,12 +92,18 @@ impl KafkaCluster {
         Self::of(&Connector::new(config.clone()))
     }
 
+    /// For publishing events again, at least once, in the partitions that the connector uses.
+    pub(crate) fn for_republishing(config: &ConnectorConfig) -> KafkaCluster {
+        KafkaCluster { is_republishing: true, ..Self::new(config) }
+    }
+
     /// For publishing as this connector.
     pub(crate) fn of(connector: &Connector) -> KafkaCluster {
         let commit_limit = Arc::new(Mutex::new(CommitLimit::new(connector.kafka.transaction_timeout)));
         KafkaCluster {
             connector: connector.clone(),
             partition_counts: Arc::default(),
+            is_republishing: false,
             commit_limit,
             last_commit: LastCommit::default(),
             rejecting_partition: Mutex::default(),
@@ -185,12 +193,35 @@ impl KafkaCluster {
         }
     }
 
+    /// Each publisher has its own producer, because an earlier one's queued records must not follow those that are sent again.
+    async fn producer(
+        &self,
+        client: &Client,
+        topics: &Topics,
+        source: &SourceName,
+    ) -> Result<KafkaProducer, PublishError> {
+        if self.is_republishing {
+            // Without the right to read the progress, the keys are placed in all partitions.
+            if let Ok(Some(stored)) = self.read_stored(client, source).await {
+                self.partition_counts.lock().resume(&stored.headers);
+            }
+            return Ok(KafkaProducer::Idempotent(client.producer(self.producer_config())));
+        }
+        let producer = match self.connector.delivery {
+            Delivery::AtLeastOnce => KafkaProducer::Idempotent(client.producer(self.producer_config())),
+            Delivery::ExactlyOnce => {
+                KafkaProducer::Transactional(Box::new(Transactions::take_over(self, client, topics, source).await?))
+            }
+        };
+        Box::pin(topics.review_partitions(client)).await?;
+        Ok(producer)
+    }
+
     /// Memory for what is in flight, or for one row that is larger than all of that.
     fn producer_config(&self) -> ProducerConfig {
         let buffer_memory = self.connector.record_bytes_max();
-        let keeps_partitions = self.connector.on_partitions_changed == OnPartitionsChanged::Stop;
         let compression = self.connector.kafka.compression;
-        ProducerConfig { buffer_memory, keeps_partitions, compression, ..ProducerConfig::default() }
+        ProducerConfig { buffer_memory, compression, ..ProducerConfig::default() }
     }
 }
 
@@ -201,18 +232,11 @@ impl Cluster for KafkaCluster {
         // A deleted topic then fails this publisher, and the next one creates it with its settings.
         let client = self.connect_client(|config| config.keeps_topics = true).await.map_err(of_client)?;
         let topics = Topics::new(client.admin(), &self.connector, Arc::clone(&self.partition_counts));
-        // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
-        let producer = match self.connector.delivery {
-            Delivery::AtLeastOnce => KafkaProducer::Idempotent(client.producer(self.producer_config())),
-            Delivery::ExactlyOnce => {
-                let transactions = Transactions::take_over(self, &client, &topics, source).await;
-                match transactions {
-                    Ok(transactions) => KafkaProducer::Transactional(Box::new(transactions)),
-                    Err(error) => {
-                        client.shutdown().await;
-                        return Err(error);
-                    }
-                }
+        let producer = match self.producer(&client, &topics, source).await {
+            Ok(producer) => producer,
+            Err(error) => {
+                client.shutdown().await;
+                return Err(error);
             }
         };
         let (status, dead_letter_topic) = (self.connector.status.clone(), self.connector.dead_letter_topic.clone());
@@ -298,10 +322,12 @@ impl Publisher for KafkaPublisher {
         mut event: OutboxEvent,
         asked: Asked,
     ) -> Result<Option<KafkaAcknowledgement>, PublishError> {
-        if event.key.is_some() && event.partition.is_none() && !self.topics.is_counted(&self.client, &event.topic) {
-            Box::pin(self.topics.count_partitions(&self.client, &event.topic)).await?;
+        if let (Some(key), None) = (&event.key, event.partition) {
+            event.partition = Some(match self.topics.place(&self.client, &event.topic, key) {
+                Some(partition) => partition,
+                None => Box::pin(self.topics.count_and_place(&self.client, &event.topic, key)).await?,
+            });
         }
-        event.partition = event.partition.or_else(|| self.topics.original_partition(&event));
         if *event.topic == *self.dead_letter_topic
             && let Some(position) =
                 letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())

@@ -4,10 +4,9 @@ use pillion_client::{AbortCause, ErrorCode, ProduceError, TransactionError};
 
 use super::of_produce;
 use super::partition_counts::PartitionCounts;
-use crate::config::OnPartitionsChanged::{Allow, Stop};
 use crate::publish::PublishError;
 
-fn resume(counts: &PartitionCounts) -> PartitionCounts {
+fn resume(counts: &mut PartitionCounts) -> PartitionCounts {
     let mut resumed = PartitionCounts::default();
     resumed.resume(&counts.headers());
     resumed
@@ -49,26 +48,28 @@ fn a_transaction_that_was_aborted_for_a_refusal_of_the_connector_is_not_tried_ag
 }
 
 #[test]
-fn numbers_of_partitions_are_held_for_many_topics_and_handed_on_for_the_first() {
+fn the_progress_record_has_the_counts_of_any_number_of_topics() {
     let mut counts = PartitionCounts::default();
-    let topics: Vec<String> = (0..200).map(|number| format!("topic-{number}")).collect();
-    topics.iter().for_each(|topic| counts.check(topic, 2, Stop).unwrap());
-    let mut resumed = resume(&counts);
-    let held =
-        |counts: &mut PartitionCounts| topics.iter().take_while(|topic| counts.check(topic, 3, Stop).is_err()).count();
-    assert_eq!((held(&mut counts), held(&mut resumed)), (200, 128));
-    assert_eq!(resumed.check("topic-0", 2, Stop), Ok(()));
+    let topics = Vec::from_iter((1..=5000).map(|number| (format!("topic-{number}"), rand::random::<u128>(), number)));
+    topics.iter().for_each(|(topic, id, count)| counts.set_count(topic, *id, *count));
+    let resumed = resume(&mut counts);
+    assert!(topics.iter().all(|(topic, id, count)| resumed.count(topic, *id) == Some(*count)));
+    assert_eq!(resumed.count("other", 7), None);
 }
 
 #[test]
-fn a_change_that_was_allowed_is_what_counts_from_then_on_and_other_topics_stay_held() {
+fn a_recreated_topic_has_no_count_and_a_changed_count_replaces_the_former() {
     let mut counts = PartitionCounts::default();
-    for (topic, now, on_change) in [("grown", 2, Stop), ("quiet", 2, Stop), ("grown", 3, Allow)] {
-        counts.check(topic, now, on_change).unwrap();
+    (1..=200).for_each(|id| counts.set_count(&format!("topic-{id}"), id, 2));
+    for id in [1, 200] {
+        let topic = format!("topic-{id}");
+        counts.set_count(&topic, id, 3);
+        let resumed = resume(&mut counts);
+        assert_eq!(
+            [resumed.count(&topic, id), resumed.count(&topic, 1000), resumed.count("topic-2", 2)],
+            [Some(3), None, Some(2)]
+        );
     }
-    let mut resumed = resume(&counts);
-    assert_eq!(resumed.check("grown", 4, Stop).unwrap_err().before, 3);
-    assert_eq!(resumed.check("quiet", 4, Stop).unwrap_err().before, 2);
 }
 
 #[test]

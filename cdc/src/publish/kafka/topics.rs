@@ -6,26 +6,39 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pillion_client::{
-    Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset, partition_of_key,
+    Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset, TopicListing, partition_of_key,
 };
+use tokio::time::Instant;
 
 use super::creation::create_topic;
 use super::errors::{of_admin, of_client};
 use super::partition_counts::PartitionCounts;
 use super::topic_room::{TopicRoom, partition_limit};
 use super::topic_rules::TopicRules;
-use super::{moved_keys, progress_topic, recreated};
-use crate::config::{OnPartitionsChanged, TopicCreation, TopicSettings};
+use super::{lagging_groups, progress_topic, recreated};
+use crate::config::{TopicCreation, TopicSettings};
 use crate::handle::Connector;
 use crate::publish::PublishError;
 use crate::router::{OutboxEvent, SIZE_LIMITS};
 use crate::status::Status;
+use crate::status::unused_partitions::UnusedPartitions;
 
 /// Topics of which it is remembered what was asked; beyond it they are asked again.
 const ASKED_MAX: usize = 10_000;
 /// A cluster's brokers learn of a new topic a moment after its controller: how often they are asked, and the pause between.
 const LOOKS_MAX: usize = 200;
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
+
+/// The longest time for which a new publisher waits for the readers of topics whose keys are to move. It covers two of a
+/// consumer's automatic commits, and ends before the connector counts as stalled.
+const READERS_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy)]
+struct Counted {
+    /// The partitions that get keyed records.
+    used: usize,
+    total: usize,
+}
 
 /// Makes topics, and knows what they take.
 pub(super) struct Topics {
@@ -38,15 +51,14 @@ pub(super) struct Topics {
     letters: Option<String>,
     rules: BTreeMap<Arc<str>, TopicRules>,
     partition_counts: Arc<Mutex<PartitionCounts>>,
-    on_partitions_changed: OnPartitionsChanged,
     max_request_size: Option<usize>,
     /// The partitions that this publisher has counted, by topic.
-    counted: BTreeMap<Arc<str>, usize>,
+    counted: BTreeMap<Arc<str>, Counted>,
     status: Status,
     /// The broker's `declared.topics`, with their partitions.
     declared: BTreeMap<String, Option<i32>>,
-    /// Whether keys stay out of added partitions. A captured row that moved would leave its old version behind for ever.
-    keeps_original_partitions: bool,
+    /// Whether keys may move to added partitions. A captured row that moved would leave its old version behind for ever.
+    may_move_keys: bool,
     /// Missing topics that the cluster has refused to create for [`ids`](Self::ids).
     refused: BTreeSet<Arc<str>>,
     room: Option<TopicRoom>,
@@ -62,14 +74,11 @@ impl Topics {
             letters: (!connector.capture.is_enabled()).then(|| connector.dead_letter_topic.clone()),
             rules: BTreeMap::new(),
             partition_counts,
-            on_partitions_changed: connector.on_partitions_changed,
             max_request_size: connector.kafka.max_request_size,
             counted: BTreeMap::new(),
             status: connector.status.clone(),
             declared: connector.kafka.declared_topics.clone(),
-            keeps_original_partitions: connector.kafka.keeps_original_partitions
-                && connector.capture.is_enabled()
-                && connector.on_partitions_changed == OnPartitionsChanged::Allow,
+            may_move_keys: !connector.kafka.keeps_original_partitions && !connector.capture.is_enabled(),
             refused: BTreeSet::new(),
             room: TopicRoom::of(connector),
         }
@@ -185,56 +194,75 @@ impl Topics {
         NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }
     }
 
-    /// Whether the topic's count is current. With `on.partitions.changed=stop`, the producer refuses a change by itself.
-    pub(super) fn is_counted(&self, client: &Client, topic: &str) -> bool {
-        self.counted.get(topic).is_some_and(|counted| {
-            self.on_partitions_changed == OnPartitionsChanged::Stop
-                || self.keeps_original_partitions
-                || client.known_partitions(topic) <= Some(*counted)
-        })
+    /// The partition of a record with a key, which does not change when partitions are added.
+    pub(super) fn place(&self, client: &Client, topic: &str, key: &[u8]) -> Option<i32> {
+        let counted =
+            self.counted.get(topic).filter(|counted| client.known_partitions(topic) <= Some(counted.total))?;
+        Some(partition_of_key(key, counted.used as i32))
     }
 
-    /// To be called before the first record that goes where its key says.
+    /// As [`place`](Self::place), for a topic's first keyed record and after its growth.
     ///
     /// # Errors
-    /// [`PublishError`]; also when keys must stay and the topic has another number of partitions than it had.
-    pub(super) async fn count_partitions(&mut self, client: &Client, topic: &Arc<str>) -> Result<(), PublishError> {
+    /// [`PublishError`].
+    pub(super) async fn count_and_place(
+        &mut self,
+        client: &Client,
+        topic: &Arc<str>,
+        key: &[u8],
+    ) -> Result<i32, PublishError> {
         self.status.add_destination(topic);
-        let mut now = self.partitions_of(topic).await?;
-        // The producer must place the keys by the count that is recorded, or they would move unnoticed later.
-        if client.known_partitions(topic).is_some_and(|known| known < now) {
+        let (id, total) = self.describe(topic).await?;
+        if client.known_partitions(topic).is_some_and(|known| known != total) {
             client.refresh_metadata().await.map_err(of_client)?;
         }
-        let before = self.partition_counts.lock().count(topic).unwrap_or(now);
-        if before < now && self.keeps_original_partitions {
-            tracing::warn!(%topic, "only the first {before} of the topic's {now} partitions are used, because topic.key.partitions=original");
-            now = before;
-        } else if before < now && self.on_partitions_changed == OnPartitionsChanged::Allow {
-            self.report_growth(client, topic, before, now).await;
+        let mut counts = self.partition_counts.lock();
+        let used = counts.count(topic, id).filter(|count| (1..=total).contains(count)).unwrap_or(total.max(1));
+        counts.set_count(topic, id, used);
+        if used < total {
+            self.status.add_unused_partitions(UnusedPartitions {
+                topic: Arc::clone(topic),
+                used,
+                total,
+                obstacle: None,
+            });
         }
-        let checked = self.partition_counts.lock().check(topic, now, self.on_partitions_changed);
-        checked.map_err(|changed| PublishError::Refused(changed.into()))?;
         if self.counted.len() >= ASKED_MAX {
             self.counted.clear();
         }
-        self.counted.insert(Arc::clone(topic), now);
+        self.counted.insert(Arc::clone(topic), Counted { used, total });
+        Ok(partition_of_key(key, used as i32))
+    }
+
+    /// Reports the topics that have gained partitions, or moves their keys if the settings and the readers allow that. Call
+    /// it before the publisher's first record.
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    pub(super) async fn review_partitions(&self, client: &Client) -> Result<(), PublishError> {
+        if self.partition_counts.lock().is_empty() {
+            return Ok(());
+        }
+        let (deadline, mut unused) = (Instant::now() + READERS_TIMEOUT, Vec::new());
+        for TopicListing { name, topic_id, partitions, .. } in self.admin.list_topics().await.map_err(of_admin)? {
+            let (id, total) = (topic_id.as_u128(), partitions as usize);
+            let Some(used) = self.partition_counts.lock().count(&name, id).filter(|used| *used < total) else {
+                continue;
+            };
+            let mut obstacle = None;
+            if self.may_move_keys {
+                obstacle = lagging_groups::until_read(client, &name, used, deadline).await.err();
+                if obstacle.is_none() {
+                    tracing::info!(topic = name, "the keys move from {used} to {total} partitions");
+                    self.partition_counts.lock().set_count(&name, id, total);
+                    continue;
+                }
+            }
+            unused.push(UnusedPartitions { topic: name.into(), used, total, obstacle });
+        }
+        self.status.clear_unused_partitions();
+        unused.into_iter().for_each(|topic| self.status.add_unused_partitions(topic));
         Ok(())
-    }
-
-    /// The partition of a record whose key must stay out of added partitions.
-    pub(super) fn original_partition(&self, event: &OutboxEvent) -> Option<i32> {
-        if !self.keeps_original_partitions {
-            return None;
-        }
-        Some(partition_of_key(event.key.as_ref()?, *self.counted.get(&event.topic)? as i32))
-    }
-
-    async fn report_growth(&self, client: &Client, topic: &Arc<str>, before: usize, now: usize) {
-        let change = format!("topic {topic} went from {before} to {now} partitions");
-        match moved_keys::risk(client, topic, before).await {
-            Some(risk) => self.status.add_moved_keys(topic, format!("{change}, and {risk}")),
-            None => tracing::info!("{change}, and its groups had read all earlier records"),
-        }
     }
 
     /// What a progress record is to say of the topics.

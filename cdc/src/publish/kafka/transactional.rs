@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use pillion_client::{
-    Client, DeliveryHandle, Header, ProduceError, ProducerRecord, Transaction, TransactionOutcome,
+    Client, DeliveryHandle, Header, ProduceError, ProducerRecord, TopicListing, Transaction, TransactionOutcome,
     TransactionalProducer, Watch,
 };
 use pillion_trace_context::causes;
@@ -21,6 +21,7 @@ use super::commit_limit::{CommitLimit, CommitTimer};
 use super::epoch::take_id;
 use super::errors::{of_produce, of_transaction};
 use super::last_commit::{LastCommit, PendingCommit};
+use super::partition_counts::PartitionCounts;
 use super::progress_topic::{self, Stored};
 use super::topics::Topics;
 use crate::memory;
@@ -267,7 +268,17 @@ impl Stored {
         commit_time_of(&self.headers).map(|micros| micros / 1000)
     }
 
-    /// The topics to which the connector has published records with keys.
+    /// Those of `topics` to which the connector has published records with keys.
+    pub(crate) fn own_topics(&self, mut topics: Vec<TopicListing>) -> Vec<TopicListing> {
+        let mut counts = PartitionCounts::default();
+        counts.resume(&self.headers);
+        topics.retain(|topic| {
+            self.topics().any(|own| own == topic.name) || counts.count(&topic.name, topic.topic_id.as_u128()).is_some()
+        });
+        topics
+    }
+
+    /// The first of the topics to which the connector has published records with keys.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &str> {
         self.headers.iter().filter_map(|header| header.key.strip_prefix(super::partition_counts::HEADER_PREFIX))
     }

@@ -1,36 +1,36 @@
-//! Decides whether keys that move to added partitions can overtake their earlier records (`on.partitions.changed=allow`).
+//! Waits until a topic's keys can move to added partitions without overtaking a record that a group has yet to read
+//! (`topic.key.partitions=current`).
 //!
-//! The check runs before the first record is placed by the new count, so every record that it finds was placed by the old one.
+//! It runs before a publisher's first record, so every record that it finds was placed by the former count.
 
 use std::time::Duration;
 
 use pillion_client::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
-use pillion_client::{AdminError, Client, ConfigResource, ErrorCode, GroupListing};
+use pillion_client::{AdminError, Client, ErrorCode, GroupListing};
+use tokio::time::{Instant, sleep, timeout};
 
-/// The connector publishes nothing meanwhile, and its open transaction must not time out.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const MEMORY_BYTES: usize = 1 << 20;
 const NAMED_GROUPS_MAX: usize = 10;
 
-/// The reason why the order may be broken, for a topic that had `before` partitions; `None` if it is certain to hold.
-pub(super) async fn risk(client: &Client, topic: &str, before: usize) -> Option<String> {
-    match tokio::time::timeout(TIMEOUT, assess(client, topic, before)).await {
-        Ok(Ok(risk)) => risk,
-        Ok(Err(error)) => Some(format!("its groups could not be checked ({error})")),
-        Err(_) => Some("its groups could not be checked in time".to_owned()),
+/// Returns once all groups have read the first `before` partitions of a topic to their ends.
+///
+/// # Errors
+/// The reason why the keys cannot move at `deadline`.
+pub(super) async fn until_read(client: &Client, topic: &str, before: usize, deadline: Instant) -> Result<(), String> {
+    loop {
+        let obstacle = match timeout(CHECK_TIMEOUT, lagging_groups(client, topic, before)).await {
+            Ok(Ok(groups)) if groups.is_empty() => return Ok(()),
+            Ok(Ok(groups)) => format!("these groups had not committed all its records: {}", groups.join(", ")),
+            Ok(Err(error)) => format!("its groups could not be checked ({error})"),
+            Err(_) => "its groups could not be checked in time".to_owned(),
+        };
+        if Instant::now() >= deadline {
+            return Err(obstacle);
+        }
+        sleep(CHECK_INTERVAL).await;
     }
-}
-
-async fn assess(client: &Client, topic: &str, before: usize) -> Result<Option<String>, AdminError> {
-    let described = client.admin().describe_configs(vec![ConfigResource::Topic(topic.to_owned())]).await?.pop();
-    let configs = described.and_then(|configs| configs.result.ok()).unwrap_or_default();
-    if configs.iter().any(|entry| entry.name == "cleanup.policy" && entry.value.as_deref() == Some("compact")) {
-        // Every future group is affected too.
-        return Ok(Some("it is compacted, so a key's old record stays in its former partition".to_owned()));
-    }
-    let groups = lagging_groups(client, topic, before).await?;
-    Ok((!groups.is_empty())
-        .then(|| format!("these groups had not committed all earlier records: {}", groups.join(", "))))
 }
 
 async fn lagging_groups(client: &Client, topic: &str, before: usize) -> Result<Vec<String>, AdminError> {
