@@ -9,6 +9,7 @@ mod deletion;
 pub(crate) mod group_offsets;
 mod internal_topics;
 pub(crate) mod offset_retries;
+pub(crate) mod readers;
 pub(crate) mod rejoining;
 mod replica;
 mod share_upkeep;
@@ -178,8 +179,11 @@ impl BrokerState {
             .then(|| Arc::new(Authorizer::new(&config.authorization, memory.settings.clone())));
         let quotas = Arc::new(Quotas::new(&config.authorization, memory.settings.clone()));
         let group_configs = Arc::new(GroupConfigs::new(&config, memory.settings.clone()));
-        let cluster =
-            Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
+        let cluster = Arc::new(BrokerCluster {
+            topics: Arc::clone(&topics),
+            group_configs: Arc::clone(&group_configs),
+            waits_for_readers: config.log.waits_for_readers,
+        });
         let is_replicated = partitions.replication.is_some();
         let group_limits = GroupLimits { memory: memory.clone(), cluster, is_replicated, ..(&config).into() };
         let groups = Arc::new(GroupCoordinator::new(group_limits));

@@ -36,8 +36,8 @@ export function shareGroup(name) {
     const value = (key) => seen.configs.find((one) => one.name === key)?.value;
     const topic = value("errors.deadletterqueue.topic.name");
     setChildren(policy, [facts([
-      ["Attempts per record", value("share.delivery.count.limit")],
-      ["Dead-letter topic", topic ? link(topic, "topic", topic, "dead-letters") : "None. A record is dropped when it is rejected or its last attempt fails."],
+      ["Attempts per record", seen.givesUp === false ? "No limit" : value("share.delivery.count.limit")],
+      ["Dead-letter topic", topic ? link(topic, "topic", topic, "dead-letters") : `None. A record is dropped when it is rejected${seen.givesUp === false ? "" : " or its last attempt fails"}.`],
     ])]);
     records.update(seen.records, seen.inFlight == null ? "Only the console of the group's own broker, or of its leader, shows records in flight." : "No record is being processed or waiting for a retry.");
     const shown = seen.records.reduce((sum, one) => sum + one.last - one.first + 1, 0);

@@ -5,17 +5,20 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use pillion_cdc::admin::prune::retention::prune_expired;
+use pillion_cdc::subscription::{ReceivedUntil, SubscriptionConfig};
 use pillion_cdc::{Backoff, ConnectorConfig, State, Terms};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backups::BackupState;
-use crate::config::Connector;
+use crate::config::{Connector, Subscription};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 const BACKUP_LOOKUP_MAX: Duration = Duration::from_secs(60);
+const RECEIPT_WAIT_MAX: Duration = Duration::from_secs(2);
+const RECEIPT_RETRY_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct Pruning {
     pub(crate) connector: Connector,
@@ -23,6 +26,9 @@ pub(crate) struct Pruning {
     interval: Duration,
     /// `None` if backups are off.
     backups: Option<watch::Receiver<BackupState>>,
+    /// Unless the backups have the connector's cluster, the outbox has the only other copy of the events that these have not
+    /// received.
+    subscriptions: Vec<SubscriptionConfig>,
 }
 
 impl Pruning {
@@ -30,11 +36,14 @@ impl Pruning {
     pub(crate) fn new(
         connector: &Connector,
         all: &[Connector],
+        subscriptions: &[Subscription],
         backups: Option<watch::Receiver<BackupState>>,
     ) -> Option<Self> {
         let interval = (connector.config.outbox_retention? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
         let others = all.iter().filter(|it| it.section != connector.section).map(|it| Arc::new(it.config.clone()));
-        Some(Self { connector: connector.clone(), others: others.collect(), interval, backups })
+        let is_backed_up = backups.is_some() && connector.uses_own_broker;
+        let subscriptions = subscriptions.iter().filter(|_| !is_backed_up).map(|it| it.config.clone()).collect();
+        Some(Self { connector: connector.clone(), others: others.collect(), interval, backups, subscriptions })
     }
 
     /// Prunes until it is dropped.
@@ -46,13 +55,14 @@ impl Pruning {
     }
 }
 
-async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
+async fn prune(Pruning { connector, others, interval, backups, subscriptions }: &Pruning) {
     let (config, status, interval) = (&connector.handle(), &connector.status, *interval);
     let mut backoff = Backoff::default();
     // A restore may need the rows since the newest backup.
     let margin = || backups.as_ref().map_or(Some(Duration::ZERO), |state| backup_age(state.borrow().newest_ms));
     // After a start, the destination takes a moment to report its backups.
     let lookup_end = Instant::now() + interval.min(BACKUP_LOOKUP_MAX);
+    let mut received = Vec::from_iter(subscriptions.iter().map(|config| (config, ReceivedUntil::default())));
     loop {
         if margin().is_none() && Instant::now() < lookup_end || status.snapshot().state != State::Streaming {
             status.set_prune_error(None);
@@ -61,7 +71,12 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
         }
         let backup_age = margin();
         let sessions = status.snapshot().sessions;
-        let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(config, others, backup_age))).await;
+        // A subscription that does not catch up has its own problem.
+        let Some(unreceived) = unreceived_age(&mut received, interval.min(RECEIPT_WAIT_MAX)).await else {
+            sleep(interval.min(RECEIPT_RETRY_MAX)).await;
+            continue;
+        };
+        let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(config, others, backup_age, unreceived))).await;
         let problem = match outcome {
             Ok(Ok(report)) => {
                 for it in report.tables.iter().filter(|it| it.rows > 0 || !it.partitions.is_empty()) {
@@ -94,6 +109,15 @@ async fn prune(Pruning { connector, others, interval, backups }: &Pruning) {
             }
         }
     }
+}
+
+/// The time since which some subscription may not have received all events; `None` if one has not caught up since the start.
+async fn unreceived_age(received: &mut [(&SubscriptionConfig, ReceivedUntil)], wait: Duration) -> Option<Duration> {
+    let mut times = Vec::new();
+    for (config, until) in received {
+        times.push(Box::pin(until.update(config, wait)).await);
+    }
+    times.into_iter().min().map_or(Some(Duration::ZERO), |time| Some(time?.elapsed().unwrap_or_default()))
 }
 
 fn backup_age(newest_ms: Option<i64>) -> Option<Duration> {

@@ -351,9 +351,10 @@ fn all_work(
     introduce_peers(&connectors);
     let mut all = vec![Work::SlotCopies(slots)];
     all.extend(connectors.iter().cloned().map(Box::new).map(Work::Connector));
+    let pruning = connectors.iter().filter_map(|it| Pruning::new(it, &connectors, &subscriptions, state.clone()));
+    let pruning = Vec::from_iter(pruning.map(Arc::new).map(Work::Pruning));
     all.extend(subscriptions.into_iter().map(|it| Work::Subscription(it.config.into(), SubscriptionStatus::default())));
-    let pruning = connectors.iter().filter_map(|connector| Pruning::new(connector, &connectors, state.clone()));
-    all.extend(pruning.map(Arc::new).map(Work::Pruning));
+    all.extend(pruning);
     all
 }
 

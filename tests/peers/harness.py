@@ -197,6 +197,10 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="P
 KAFKA_DEFAULTS = {
     "transaction.visibility": "all",
     "log.retention.basis": "timestamp",
+    "log.retention.readers": "ignore",
+    "group.share.auto.offset.reset": "latest",
+    "group.share.redelivery.backoff.ms": "0",
+    "group.share.delivery.count.limit": "5",
     "offsets.retention.minutes": 10080,
 }
 

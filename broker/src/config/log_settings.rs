@@ -34,6 +34,8 @@ pub(crate) struct LogSettings {
     pub(crate) cleaner_dedupe_buffer_bytes: usize,
     /// `log.cleaner.backoff.ms`: how long compaction rests when there is nothing to do.
     pub(crate) cleaner_backoff: Duration,
+    /// `log.retention.readers=wait`: whether retention and compaction keep the records that a group has yet to read.
+    pub(crate) waits_for_readers: bool,
     /// `log.retention.check.interval.ms`: how often old segments are looked for.
     pub(crate) retention_check_interval: Duration,
     /// `log.flush.offset.checkpoint.interval.ms`: how often recovery points are written down.
@@ -124,6 +126,8 @@ fn own_rows() -> Vec<Setting> { vec![
     Setting::new("log.retention.check.interval.ms", millis(Long, 1).duration(1),
         "300000", field!(log.retention_check_interval),
         "how often the broker checks for segments that retention allows it to delete"),
+    Setting::new("log.retention.readers", choice(&[("wait", true), ("ignore", false)]), "wait", field!(log.waits_for_readers),
+        "whether retention and compaction wait for the groups that have not read a record; with Kafka's file or variables, the default is ignore"),
     Setting::new("log.retention.hours", retention(Int, "hours"), "168", field!(log.retention_hours),
         "the retention time in hours; -1 for no limit"),
     Setting::new("log.retention.minutes", retention(Int, "minutes").optional(), "", field!(log.retention_minutes),

@@ -3,6 +3,7 @@
 use pillion_settings::Change::AtRunTime;
 use pillion_settings::{Table, boolean, field, number, text};
 
+use super::group::{BACKOFF_MS_MAX, offset_reset};
 use super::rows::INT_MAX;
 use super::{BrokerConfig, Setting};
 
@@ -12,6 +13,9 @@ pub(crate) struct ShareGroupSettings {
     delivery_limit: Bounded,
     lock_duration_ms: Bounded,
     record_locks: Bounded,
+    /// The defaults of `share.auto.offset.reset` and `share.redelivery.backoff.ms`.
+    offset_reset: String,
+    backoff_ms: u32,
     /// `group.share.max.share.sessions`.
     pub(crate) sessions_max: usize,
     /// `share.coordinator.state.topic.num.partitions`.
@@ -34,8 +38,12 @@ struct Bounded {
 
 #[rustfmt::skip]
 pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| vec![
+    Setting::new("group.share.auto.offset.reset", offset_reset(), "auto", field!(share_groups.offset_reset),
+        "the default start of a share group; with auto, a topic's first share group starts at its beginning, and later ones at its end"),
+    Setting::new("group.share.redelivery.backoff.ms", number(0..=BACKOFF_MS_MAX.into()), "1000", field!(share_groups.backoff_ms),
+        "the default delay before a released record is delivered again; it doubles with each delivery"),
     Setting::new("group.share.delivery.count.limit", number(2..=10), "5", field!(share_groups.delivery_limit.default),
-        "the default number of times that a share group is given a record"),
+        "the default number of times that a share group is given a record; unless it is set, only groups with a dead-letter topic have a limit"),
     Setting::new("group.share.min.delivery.count.limit", number(2..=5), "2", field!(share_groups.delivery_limit.min),
         "the lowest share.delivery.count.limit that a group may set"),
     Setting::new("group.share.max.delivery.count.limit", number(5..=25), "10", field!(share_groups.delivery_limit.max),

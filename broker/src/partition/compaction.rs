@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
-use super::{Partition, State};
+use super::{NO_HOLD, Partition, State};
 use crate::config::MemoryBudget;
 use crate::storage::log::compaction::CompactionError;
 use crate::storage::log::compaction::plan::Cleanable;
@@ -16,14 +16,31 @@ const JOURNAL_RESET_WAIT: Duration = Duration::from_secs(5);
 /// The interval at which a swap checks whether a backup has released its cut.
 const CUT_POLL: Duration = Duration::from_millis(10);
 
+/// The offsets from which compaction keeps what a reader has not seen.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct CompactionHold {
+    pub(crate) records_from: i64,
+    pub(crate) tombstones_from: i64,
+}
+
+impl CompactionHold {
+    pub(crate) const NONE: Self = Self { records_from: NO_HOLD, tombstones_from: NO_HOLD };
+}
+
 impl Partition {
-    /// What can be compacted now, where it is time to.
-    pub(crate) fn cleanable(&self, now_ms: i64) -> Option<Cleanable> {
+    /// The offset below which a follower's leader has compacted; `None` if this is not a follower.
+    pub(crate) fn leaders_cleaned_offset(&self) -> Option<i64> {
+        let state = self.state.lock();
+        state.replica.as_ref().filter(|_| state.is_follower()).map(|replica| replica.leaders_cleaned_offset)
+    }
+
+    /// What can be compacted now below `held_from`, where it is time to.
+    pub(crate) fn cleanable(&self, held_from: i64, now_ms: i64) -> Option<Cleanable> {
         let state = self.state.lock();
         if state.closed.is_some() {
             return None;
         }
-        state.log.cleanable(state.cleanable_below(), now_ms)
+        state.log.cleanable(state.cleanable_below().min(held_from), now_ms)
     }
 
     /// Is told before the checkpoint files are written that [`Partition::compact`] needs.
@@ -40,6 +57,7 @@ impl Partition {
     pub(crate) fn compact(
         &self,
         dedupe_buffer_bytes: usize,
+        hold: CompactionHold,
         now_ms: i64,
         stopping: &AtomicBool,
     ) -> Result<bool, CompactionError> {
@@ -49,14 +67,14 @@ impl Partition {
             if state.closed.is_some() {
                 return Ok(false);
             }
-            state.log.begin_round(state.cleanable_below(), now_ms)
+            state.log.begin_round(state.cleanable_below().min(hold.records_from), now_ms)
         };
         let Some(round) = round else { return Ok(false) };
         if !self.await_journal_reset(JOURNAL_RESET_WAIT) {
             let source = std::io::Error::other("the journal still has entries for this log. Check the disk");
             return Err(CompactionError::Write { source });
         }
-        let round = round.within(&self.shared.decompression);
+        let round = round.within(&self.shared.decompression).keeping_tombstones_from(hold.tombstones_from);
         self.raise_cleaned_offset(round.bound()).map_err(|source| CompactionError::Write { source })?;
         // A follower that has connected meanwhile, or a truncation, ends the round.
         let is_allowed = || self.compacted().is_ok_and(|state| state.cleanable_below() >= round.bound());
@@ -113,6 +131,7 @@ impl Partition {
             MutexGuard::unlocked(&mut state, || unsaved.save())?
         }
         state.log.cleaned_offset_saved(&unsaved);
+        state.announce(true);
         Ok(())
     }
 

@@ -41,6 +41,7 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 
 pub(crate) use appending::Hurry;
 pub(crate) use closing::ClosingSync;
+pub(crate) use compaction::CompactionHold;
 pub(crate) use deferred::DeferredSyncs;
 pub(crate) use error::AppendError;
 pub(crate) use isolation::Isolation;
@@ -53,7 +54,7 @@ pub(crate) use replica::{
 pub(crate) use signal::Signal;
 pub(crate) use space::{GuardedDisk, Reserve, SpaceGuard};
 pub(crate) use transactions::MarkerGuard;
-pub(crate) use upkeep::PartitionCheckpoint;
+pub(crate) use upkeep::{NO_HOLD, PartitionCheckpoint};
 pub(crate) use waiters::{Completion, HighWatermarkWatcher};
 
 use crate::config::Durability;

@@ -152,6 +152,9 @@ pub(crate) trait ReplicaLog: Send + Sync {
     /// Returns true if the checkpoint files must be written, which then moves the log start.
     fn adopt(&self, high_watermark: i64, log_start_offset: i64) -> bool;
 
+    /// Follower: records the offset below which the leader has compacted. The catalogue has no readers, and ignores it.
+    fn follow_compaction(&self, _cleaned_offset: i64) {}
+
     /// Follower: truncates durably as [`Agreement::Diverges`] asks. Blocks.
     ///
     /// # Errors

@@ -85,6 +85,11 @@ impl SpaceGuard {
         self.low.load(Ordering::Relaxed)
     }
 
+    /// Whether less than twice the required space is free.
+    pub(crate) fn is_running_low(&self, disk: &dyn Disk) -> bool {
+        self.look(disk).is_some_and(|(space, free_min)| space.free < free_min.saturating_mul(2))
+    }
+
     /// The last result of [`SpaceGuard::is_low`]. It does not touch the disk.
     pub(crate) fn was_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)

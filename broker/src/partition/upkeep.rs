@@ -10,6 +10,8 @@ use super::{AppendError, Partition, State};
 use crate::partition::sync::SyncJob;
 use crate::storage::log::{Due, Log, LogConfig, LogError, OpenSegment};
 
+/// The hold of a partition whose records no reader needs.
+pub(crate) const NO_HOLD: i64 = i64::MAX;
 /// Bytes behind the recovery point that a start may have to look at: fewer are not worth a checkpoint. Ten thousand
 /// partitions with as many each are read in about a second on two cores.
 const UNCHECKED_BYTES: u64 = 256 * 1024;
@@ -157,16 +159,26 @@ impl Partition {
         self.schedule_sync();
     }
 
-    /// The offsets that retention would delete now. A follower has none. Blocks.
-    pub(crate) fn expiring(&self, now_ms: i64) -> Range<i64> {
+    /// The offsets that retention would delete now, if a reader needs those from `held_from` on. A follower has none.
+    /// Blocks.
+    pub(crate) fn expiring(&self, held_from: i64, now_ms: i64) -> Range<i64> {
+        let expired = self.expired(held_from, now_ms);
+        expired.start..self.start_after_expiry(expired)
+    }
+
+    /// As [`Partition::expiring`], but with the hidden batches at the end on which a consumer may rest.
+    pub(crate) fn expired(&self, held_from: i64, now_ms: i64) -> Range<i64> {
         let state = self.state.lock();
         let start = state.log.log_start_offset();
         if state.closed.is_some() || state.is_follower() {
             return start..start;
         }
-        let end = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
-        drop(state);
-        start..self.start_after_expiry(start..end)
+        start..state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, held_from, now_ms)
+    }
+
+    /// The size of the batches from the start of `offsets` to the end of its last segment; 0 if they cannot be read. Blocks.
+    pub(crate) fn bytes_in(&self, offsets: Range<i64>) -> u64 {
+        self.state.lock().log.bytes_in(offsets).unwrap_or(0)
     }
 
     /// Moves the log's start to the end of [`Partition::expiring`]; whether segments are to go. The caller writes the new

@@ -4,6 +4,7 @@
 
 mod compaction;
 mod expiry;
+pub(super) mod holds;
 pub(super) mod verification;
 
 use std::sync::Arc;
@@ -91,6 +92,7 @@ struct Rounds {
     /// Monotonic and wall time of the last retention.
     last: (Instant, i64),
     started_ms: i64,
+    recent_positions: holds::RecentPositions,
 }
 
 impl Rounds {
@@ -107,6 +109,7 @@ impl Rounds {
             closed_written: None,
             last: (now, now_ms()),
             started_ms: now_ms(),
+            recent_positions: holds::RecentPositions::default(),
             broker,
         }
     }
@@ -254,7 +257,7 @@ impl Rounds {
         }
         let topics = self.broker.topics.snapshot();
         let moved = !self.broker.config.deletes_nothing
-            && expiry::apply_retention(&self.broker, &topics, self.started_ms, now_ms);
+            && expiry::apply_retention(&self.broker, &topics, &mut self.recent_positions, self.started_ms, now_ms);
         // What is to go must not come back: the logs' new starts are on disk before a segment goes.
         if moved && let Err(error) = self.broker.write_checkpoints() {
             tracing::warn!(%error, "cannot write the log start offset checkpoint, so no segments are deleted");

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use super::{BrokerState, TopicChangeError};
 use crate::metadata::catalogue::Topic;
 use crate::metrics::DeletedTopic;
+use crate::partition::Partition;
 use crate::storage::in_words;
+use crate::storage::losses::SUBSCRIPTION;
 use crate::storage::losses::{self, LossKind, Subject};
 
 /// What deleted topics left behind because the disk would not let it go, by their names.
@@ -82,7 +84,7 @@ impl BrokerState {
         let stable = Vec::from_iter(topic.partitions.iter().map(|it| it.offsets().last_stable_offset));
         let ranges = Vec::from_iter(topic.partitions.iter().map(|it| it.consumable()));
         let ends = ranges.iter().map(|it| it.end.max(it.start)).collect();
-        self.record_unread(name, &ranges);
+        self.record_unread(&topic);
         let is_online = topic.partitions.iter().all(|it| !it.is_offline());
         self.discard_topic(&mut leftovers, &topic);
         // Records after the last stable offset may be committed although nobody can read them any more.
@@ -92,25 +94,24 @@ impl BrokerState {
         Ok(())
     }
 
-    /// Records a loss for each service's group that has not read all of a deleted topic's `ranges` of offsets.
-    fn record_unread(&self, topic: &str, ranges: &[std::ops::Range<i64>]) {
-        for (group, _) in self.catalogue.service_groups().unwrap_or_default() {
-            // At the time 0, a group counts as active however long ago its members left.
-            let state = self.groups.shard(&group).and_then(|shard| {
-                shard.ask(|core, _| (core.readings(&group, 0).remove(topic), core.member_count(&group)))
-            });
-            let Ok((Some(reading), members)) = state else { continue };
-            // Members that have committed nothing in a partition may have started at its end.
-            let position = |index: i32| reading.offsets.get(&index).copied().or((members == 0).then_some(0));
-            if (0..).zip(ranges).any(|(index, range)| position(index).is_some_and(|it| it.max(range.start) < range.end))
+    /// Records a loss for each service's group that has not read all of a topic which is being deleted. A subscription
+    /// reports that itself, because its group has only a copy of its offsets.
+    fn record_unread(&self, topic: &Topic) {
+        // A coordinator that does not serve must not keep a topic from being deleted.
+        let _ = self.visit_readers(&mut |reader| {
+            let is_unread =
+                |partition: &Arc<Partition>| reader.first_unread(partition, partition.consumable().end).is_some();
+            if reader.is_permanent()
+                && !reader.group.starts_with(SUBSCRIPTION)
+                && topic.partitions.iter().any(is_unread)
             {
-                let kind = if members > 0 { LossKind::Expired } else { LossKind::Unattended };
-                let subject = Subject { kind, topic: Some(topic.to_owned()), group: Some(group) };
+                let (topic, group) = (Some(topic.name.to_string()), Some(reader.group.to_string()));
+                let subject = Subject { kind: LossKind::Expired, topic, group };
                 let detail = "The topic was deleted before the group had committed all its records.";
                 // The loss is logged even if the ledger cannot be written.
                 let _ = losses::record(self.partitions.disk(), self.data_directory(), subject, detail);
             }
-        }
+        });
     }
 
     /// Takes a topic whose tombstone is in effect out of service, and removes its files as far as the disk allows. Blocks.

@@ -135,19 +135,23 @@ fn store_queue(status: &mut SubscriptionSnapshot, queue: Queue, trend: &mut Tren
 
 /// Deletes the rows that are older than the retention, until none is left or the deadline has passed.
 async fn prune(database: &Database<'_>, deadline: Instant) -> Result<()> {
-    let seconds = database.config.history_retention().as_secs_f64();
-    let expired = |table: &str| {
+    let config = database.config;
+    let history = config.history_retention();
+    let expired = |table: &str, retention: Duration| {
+        let seconds = retention.as_secs_f64();
         format!(
             "WHERE ctid = ANY (ARRAY(SELECT ctid FROM {table} WHERE stored_at < now() - make_interval(secs => {seconds})
                 ORDER BY stored_at LIMIT {PRUNED_ROWS_MAX} FOR UPDATE SKIP LOCKED))"
         )
     };
-    let suffixes = std::iter::once("_checkpoints").chain(database.config.id_retention.map(|_| "_ids"));
-    let mut statements = Vec::from_iter(suffixes.map(|suffix| {
+    let ids = config.id_retention.and_then(|retention| config.senders.extend(retention));
+    let tables = std::iter::once(("_checkpoints", history)).chain(ids.map(|retention| ("_ids", retention)));
+    let mut statements = Vec::from_iter(tables.map(|(suffix, retention)| {
         let table = database.name(suffix);
-        format!("WITH pruned AS (DELETE FROM {table} {} RETURNING 1) SELECT count(*) FROM pruned", expired(&table))
+        let expired = expired(&table, retention);
+        format!("WITH pruned AS (DELETE FROM {table} {expired} RETURNING 1) SELECT count(*) FROM pruned")
     }));
-    let forget = staging::forget_skipped(database, &expired(&database.name("_skipped")));
+    let forget = staging::forget_skipped(database, &expired(&database.name("_skipped"), history));
     statements.push(format!("SELECT {}; {forget}", schema::lock(&database.config.table)));
     for statement in &statements {
         while database.value::<u64>(statement).await? == PRUNED_ROWS_MAX && Instant::now() < deadline {}

@@ -34,6 +34,7 @@ mod reader;
 mod redelivery;
 mod redelivery_sql;
 mod repeats;
+mod retention;
 mod schema;
 mod senders;
 mod session;
@@ -59,6 +60,7 @@ pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets,
 pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
 pub use redelivery::{Choice, Plan, Redelivered, Redelivery, TypeCounts};
 pub use repeats::recognized_age;
+pub use retention::{RETAINED_TOPICS, ReceivedUntil};
 pub use schema::setup_steps;
 pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
 pub use senders::Senders;

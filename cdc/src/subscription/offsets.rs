@@ -41,6 +41,9 @@ pub struct PartitionOffsets {
     pub offset: Option<i64>,
     /// The number of offsets up to the high watermark, which includes transaction markers.
     pub lag: i64,
+    /// The high watermark.
+    #[serde(skip)]
+    pub end: i64,
 }
 
 /// Reads the offsets, and applies the checks of a start to them.
@@ -66,7 +69,13 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
             .extend(position.as_ref().and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
         let offset = position.map(|position| position.next_offset);
         let lag = (log.end - offset.unwrap_or(log.start)).max(0);
-        offsets.partitions.push(PartitionOffsets { topic: log.topic, partition: log.partition, offset, lag });
+        offsets.partitions.push(PartitionOffsets {
+            topic: log.topic,
+            partition: log.partition,
+            offset,
+            lag,
+            end: log.end,
+        });
     }
     offsets.problems.dedup();
     if offsets.problems.is_empty() {

@@ -31,6 +31,8 @@ pub struct Senders {
     watched: Vec<(String, Status)>,
     /// The longest time for which one of their outboxes keeps its rows; `None` if there is no outbox.
     outbox_retention: Option<Duration>,
+    /// The connectors that prune their outboxes.
+    pruning: Vec<Status>,
     /// Whether one of them has `undone.events=skip`.
     skips_undone: bool,
 }
@@ -55,6 +57,7 @@ impl Senders {
         if !connector.capture.is_enabled() {
             let retention = connector.outbox_retention.unwrap_or(Duration::MAX);
             self.outbox_retention = self.outbox_retention.max(Some(retention));
+            self.pruning.extend(connector.outbox_retention.map(|_| connector.status.clone()));
         }
         if connector.delivery == Delivery::ExactlyOnce {
             connector.status.lineage().watch();
@@ -67,6 +70,19 @@ impl Senders {
     /// dump restarts a row's retention.
     pub(super) fn are_outlasted_by(&self, remembered: Duration) -> bool {
         self.outbox_retention.is_some_and(|retention| retention < remembered / 2)
+    }
+
+    /// The time for which ids must be kept so that they outlast the rows as `retention` intends. Pruning waits for backups
+    /// and for slow subscriptions, and the ids wait with it. Returns `None` while that delay is unknown.
+    pub(super) fn extend(&self, retention: Duration) -> Option<Duration> {
+        if !self.are_outlasted_by(retention) {
+            return Some(retention);
+        }
+        let mut longest_delay = Duration::ZERO;
+        for status in &self.pruning {
+            longest_delay = longest_delay.max(status.pruned_until()?.elapsed().unwrap_or_default());
+        }
+        Some(retention + longest_delay)
     }
 
     /// Whether none of them waits for a recovery, which may publish delivered events again.

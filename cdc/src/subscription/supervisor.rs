@@ -12,7 +12,7 @@ use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
-use super::{maintenance, session};
+use super::{maintenance, retention, session};
 use crate::backoff::Backoff;
 use crate::config::OnFailure;
 use crate::terms::Terms;
@@ -72,6 +72,7 @@ async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, 
                 biased;
                 error = sessions(config, status) => error,
                 never = maintenance::run(config, status) => match never {},
+                never = retention::keep_declaring_topics(config) => match never {},
             }
         };
         if let Some(error) = terms.run(Box::pin(delivering)).await {

@@ -8,10 +8,13 @@ use pillion_wire::messages::alter_share_group_offsets::{
 };
 use pillion_wire::messages::delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic;
 use pillion_wire::messages::describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup;
+use pillion_wire::messages::share_acknowledge::{
+    AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch, OPERATOR_EPOCH,
+};
 use pillion_wire::messages::share_group_describe::Member;
 use pillion_wire::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
-    ShareGroupDescribeRequest,
+    ShareAcknowledgeRequest, ShareGroupDescribeRequest,
 };
 
 use super::{Admin, AdminError, GroupDescription, GroupEpochs, GroupMember, Reconciliation, refused};
@@ -152,6 +155,36 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Rejects a record that a share group has received and not finished, while its members run. Only pillion's broker
+    /// supports this.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`], as INVALID_RECORD_STATE for any other record; [`AdminError::Client`] without a response.
+    pub async fn reject_share_record(
+        &self,
+        group_id: &str,
+        place: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), AdminError> {
+        const API: &str = "ShareAcknowledge";
+        const REJECT: i8 = 3;
+        let Some(topic_id) = self.topic_ids(std::slice::from_ref(&place.topic)).await?.pop().flatten() else {
+            return refused(API, &place.topic, ErrorCode::UnknownTopicOrPartition.code(), None);
+        };
+        let batch = AcknowledgementBatch { first_offset: offset, last_offset: offset, acknowledge_types: vec![REJECT] };
+        let partition = AcknowledgePartition { partition_index: place.partition, acknowledgement_batches: vec![batch] };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(group_id.to_owned()),
+            member_id: Some("operator".to_owned()),
+            share_session_epoch: OPERATOR_EPOCH,
+            is_renew_ack: false,
+            topics: vec![AcknowledgeTopic { topic_id, partitions: vec![partition] }],
+        };
+        // A pillion broker leads all partitions of the groups that it coordinates.
+        let response = self.ask_coordinator(group_id, |_| request.clone(), |response| response.error_code).await?;
+        refused(API, &format!("offset {offset} of {place}"), response.error_code, response.error_message)
     }
 
     /// Deletes the state that a share group without members has for `topics`.

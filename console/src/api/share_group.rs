@@ -41,6 +41,7 @@ pub(super) async fn describe(
         settings => settings?,
     };
     let broker = api.watched.broker().filter(|_| !api.watched.is_follower());
+    let gives_up = broker.as_ref().and_then(|broker| broker.share_group_gives_up(&name));
     let (ranges, total) = memory.run_blocking(move || Some(broker?.in_flight(&name, Page::LIMIT))).await?.unzip();
     let records = ranges.iter().flatten().map(|range| {
         json!({
@@ -63,5 +64,5 @@ pub(super) async fn describe(
     });
     let rows = || Rows::new(memory.bytes() / 8);
     let arrays = [("records", rows().filled(records)), ("configs", rows().filled(configs))];
-    Ok(respond(json!({ "inFlight": total }), arrays))
+    Ok(respond(json!({ "inFlight": total, "givesUp": gives_up }), arrays))
 }

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::{DiskSnapshot, ReplicaSetStatus, Unready};
+use pillion_broker::{BrokerObserver, DiskSnapshot, ReplicaSetStatus, RetainingGroup, Unready};
+use pillion_cdc::subscription::SubscriptionState::{Degraded, Delivering, Full};
 
-use super::{Problem, STALL_TIME, Subject, codes};
+use super::codes::Code;
+use super::{Problem, STALL_TIME, SUBSCRIPTION_PREFIX, Subject, codes};
 use crate::health::sentence;
 use crate::history::TOTALS;
 use crate::watched::Watched;
@@ -20,6 +22,8 @@ pub(super) struct Facts {
     pub(super) unready: Vec<Unready>,
     pub(super) write_failure: Option<String>,
     pub(super) disk: Option<DiskSnapshot>,
+    /// The reader that keeps the most old records on a disk that is running out of space.
+    pub(super) retaining: Option<Retaining>,
     pub(super) offline_partitions: usize,
     pub(super) damaged_partitions: usize,
     pub(super) healed_ranges: u64,
@@ -32,6 +36,47 @@ pub(super) struct Facts {
     pub(super) replica_set: Option<ReplicaSetStatus>,
 }
 
+pub(super) struct Retaining {
+    pub(super) group: RetainingGroup,
+    /// Whether it is a subscription that this process runs, and whose database responds.
+    pub(super) is_running_subscription: bool,
+}
+
+impl Retaining {
+    fn find(watched: &Watched, broker: &BrokerObserver) -> Option<Self> {
+        let group = broker.retaining_groups().into_iter().next()?;
+        let is_running_subscription = watched.subscriptions().iter().any(|subscription| {
+            let state = subscription.status.snapshot().state;
+            subscription.config.group() == *group.name && matches!(state, Delivering | Full | Degraded)
+        });
+        Some(Self { group, is_running_subscription })
+    }
+
+    /// Adds the reader to a problem of the disk, with the command that releases its records.
+    fn explain(&self, code: &Code, space: &str) -> Problem {
+        let RetainingGroup { name, has_members, bytes } = &self.group;
+        let subscription = name.strip_prefix(SUBSCRIPTION_PREFIX);
+        let reader = Subject::named("group", name);
+        let detail = format!("{space}. It keeps {bytes} bytes of old records that {reader} has not read");
+        let (command, name) = match subscription.filter(|_| self.is_running_subscription) {
+            Some(subscription) => ("`pillion subscription reset READER --all-topics --to end --execute`", subscription),
+            None => ("`pillion group delete READER`", &**name),
+        };
+        let first = if *has_members { "stop its consumers and " } else { "" };
+        let fix = format!(
+            "Get that reader working, or enlarge the volume. To give up its unread records, {first}run {command}."
+        );
+        code.of(&Subject::only("broker"), detail)
+            .with_fix(fix)
+            .filled("READER", name)
+            .revealing(None, Some(&self.group.name))
+    }
+}
+
+fn is_running_low(disk: &DiskSnapshot) -> bool {
+    disk.free_bytes < disk.free_bytes_min.saturating_mul(2)
+}
+
 pub(super) fn check(watched: &Watched) -> Vec<Problem> {
     let Some(broker) = watched.broker() else {
         let unready = Vec::from_iter(watched.has_broker().then_some(Unready::Loading("logs")));
@@ -41,6 +86,11 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
     problems(&Facts {
         unready: broker.unready(),
         write_failure: broker.write_failure(),
+        retaining: totals
+            .disk
+            .as_ref()
+            .filter(|disk| is_running_low(disk))
+            .and_then(|_| Retaining::find(watched, &broker)),
         disk: totals.disk,
         offline_partitions: totals.offline_partition_count,
         damaged_partitions: broker.damaged_logs().unwrap_or(0),
@@ -57,13 +107,16 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
 
 pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
     let (broker, set) = (&Subject::only("broker"), facts.replica_set.as_ref());
-    let space = |free, min| format!("{free} bytes are free, and log.min.free.bytes is {min}");
+    let of_disk = |code: &Code, free: u64, min: u64| {
+        let space = format!("{free} bytes are free, and log.min.free.bytes is {min}");
+        facts.retaining.as_ref().map_or_else(|| code.of(broker, &space), |reader| reader.explain(code, &space))
+    };
     // A member that copies the leader's logs holds nothing up.
     let is_needed = set.is_none_or(|set| set.leader == Some(set.node_id));
     let mut problems = Vec::from_iter(facts.unready.iter().map(|reason| {
         match reason {
             Unready::DiskFull { free_bytes, free_bytes_min } => {
-                codes::DISK_FULL.of(broker, space(*free_bytes, *free_bytes_min))
+                of_disk(&codes::DISK_FULL, *free_bytes, *free_bytes_min)
             }
             reason => codes::BROKER_UNAVAILABLE
                 .of(broker, sentence(reason).full())
@@ -72,9 +125,10 @@ pub(super) fn problems(facts: &Facts) -> Vec<Problem> {
         }
     }));
     if let Some(disk) = &facts.disk
-        && (disk.free_bytes_min..disk.free_bytes_min.saturating_mul(2)).contains(&disk.free_bytes)
+        && is_running_low(disk)
+        && disk.free_bytes >= disk.free_bytes_min
     {
-        problems.push(codes::DISK_LOW.of(broker, space(disk.free_bytes, disk.free_bytes_min)));
+        problems.push(of_disk(&codes::DISK_LOW, disk.free_bytes, disk.free_bytes_min));
     }
     if let Some(error) = facts.write_failure.as_ref().or(set.and_then(|set| set.log_failure.as_ref())) {
         problems.push(codes::STORAGE_FAILED.of(broker, error));

@@ -61,6 +61,9 @@ codes! {
     GROUP_STALLED = "group-stalled", Critical, "not consuming",
         "Records wait, and the group's offset has not moved for 90 s. It is critical after three minutes if the group has members and commits. A group without members is listed only if it belongs to a long-running service. It is then critical once its records have waited for `ui.stuck.time.ms`.",
         "Start or fix its consumers. If the group was renamed or is no longer used, run `pillion group delete NAME`.";
+    JOB_FAILING = "job-failing", Critical, "a job keeps failing",
+        "A share group has received a record five times without finishing it. It is critical once that has lasted for `ui.stuck.time.ms`.",
+        "Fix the workers; the job is retried by itself. To give it up, run `pillion group reject NAME --topic TOPIC --partition PARTITION --offset OFFSET`.";
     ABORTED_RECORDS_READ = "aborted-records-read", Warning, "was given aborted records, so it may handle events twice",
         "In the last hour, a `read_uncommitted` or kafka-go consumer fetched records of an aborted transaction.",
         "Set `isolation.level=read_committed` in the consumer, or restart pillion with `transaction.visibility=committed`. Only the second works for kafka-go.";
@@ -103,9 +106,9 @@ codes! {
     MESSAGES_IGNORED = "messages-ignored", Warning, "logical messages are not published",
         "A session has called `pg_logical_emit_message` with the prefix `outbox`, but `message.prefix` is not set.",
         "If your service sends its events in that way, set `message.prefix = \"outbox\"`, and send the ignored ones again. Otherwise set it to `none`.";
-    KEYS_MOVED = "keys-moved", Warning, "a key's new events may have overtaken its earlier ones",
-        "In the last day, keys moved to a topic's added partitions while a group had unread events, or the topic is compacted.",
-        "No event is lost. If a consumer depends on each key's order, check what it handled from that time on.";
+    PARTITIONS_UNUSED = "partitions-unused", Warning, "a topic's added partitions are unused",
+        "A topic has gained partitions. The connector keeps each key in its partition, so that no event overtakes an earlier one.",
+        "To use them, set topic.key.partitions=current for the connector, and restart pillion while the topic's readers have no lag.";
     PRUNE_FAILING = "prune-failing", Warning, "the outbox cannot be pruned",
         "`outbox.retention.ms` cannot be applied.", "Remove the cause; pruning retries by itself.";
     TABLE_STALE = "table-stale", Critical, "a table's records may differ from its rows",

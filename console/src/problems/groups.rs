@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pillion_broker::{Backlog, GroupBacklog};
+use pillion_broker::{Backlog, GroupBacklog, RetriedRecord};
 use pillion_cdc::subscription::SubscriptionState::{Degraded, Delivering, Standby};
 
 use super::problem::age;
@@ -24,6 +24,7 @@ const CRITICAL_TIME: Duration = Duration::from_secs(180);
 const ARRIVAL_CHECKS: u8 = 4;
 /// They take about 700 kB.
 const PARTITIONS_MAX: usize = 14_000;
+const FAILING_DELIVERIES_MIN: i16 = 5;
 const PROBLEMS_MAX: usize = 50;
 const SHOWN_ID_CHARS_MAX: usize = 200;
 
@@ -76,9 +77,9 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
         } else if let Some(services) = &mut services {
             // A job or a one-off consumer is expected to have no members.
             let of_members = if group.has_members { problem } else { None };
-            problem = services.problem(&group).or(of_members);
+            problem = services.problem(&broker, &group).or(of_members);
         }
-        if let Some(problem) = problem {
+        for problem in problem.into_iter().chain(failing_job(&group, watched.stuck_time())) {
             problems.push(problem);
             problems.sort_by_key(|problem| problem.severity);
             problems.truncate(PROBLEMS_MAX);
@@ -89,6 +90,22 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
         services.end(&broker);
     }
     problems
+}
+
+pub(super) fn failing_job(group: &GroupBacklog, stuck_time: Option<Duration>) -> Option<Problem> {
+    let RetriedRecord { topic, partition, offset, deliveries } =
+        group.retried.as_ref().filter(|record| record.deliveries >= FAILING_DELIVERIES_MIN)?;
+    let detail = format!("offset {offset} in partition {partition} of {topic} has been delivered {deliveries} times");
+    let problem = codes::JOB_FAILING
+        .of(&Subject::named("group", &group.name), detail)
+        .filled("TOPIC", topic)
+        .filled("PARTITION", &partition.to_string())
+        .filled("OFFSET", &offset.to_string())
+        .revealing(Some(topic), Some(&group.name));
+    Some(match stuck_time {
+        Some(time) => problem.warning_for(time, 0),
+        None => problem.critical_if(false),
+    })
 }
 
 /// Replaces the advice to delete the group, which would leave the subscription's tables.

@@ -58,7 +58,7 @@ impl<'a> Check<'a> {
         Some(Self { presence, earlier, stored_count: unvisited.len(), unvisited, changes: Vec::new(), stuck_time, now })
     }
 
-    pub(super) fn problem(&mut self, group: &GroupBacklog) -> Option<Problem> {
+    pub(super) fn problem(&mut self, broker: &BrokerObserver, group: &GroupBacklog) -> Option<Problem> {
         let name = &group.name;
         let since = self.earlier.0.get(name).copied().unwrap_or(self.now);
         if group.has_members && self.presence.0.len() < GROUPS_MAX && name.len() <= NAME_BYTES_MAX {
@@ -78,6 +78,9 @@ impl<'a> Check<'a> {
         };
         let stored = self.unvisited.remove(&**name);
         let state = next_state(stored.clone(), &seen, self.stuck_time);
+        if stored.is_some() || state.is_some() {
+            broker.retain_for_service(group, state.is_some());
+        }
         if state != stored && (stored.is_some() || self.stored_count < GROUPS_MAX) {
             self.stored_count += usize::from(stored.is_none());
             self.changes.push((name.to_string(), state.clone()));

@@ -258,7 +258,7 @@ fn group<const N: usize>(has_members: bool, partitions: fn(i64) -> [(Option<i64>
             ..Backlog::default()
         };
         let partitions = (0..).zip(partitions(second as i64)).map(backlog).collect();
-        let group = GroupBacklog { name: "g".into(), has_members, partitions };
+        let group = GroupBacklog { retried: None, name: "g".into(), has_members, partitions };
         let problem = positions.problem(&group, start + Duration::from_secs(second), |_, _| None);
         positions.end_check();
         Vec::from_iter(problem)
@@ -300,7 +300,7 @@ fn a_pattern_without_a_topic_is_a_problem_once_connectors_publish() {
 fn a_blocking_transaction_is_named() {
     let (mut positions, start) = (groups::Positions::default(), Instant::now());
     let blocked = Backlog { position: Some(0), blocking_transaction: Some(1), ..Backlog::default() };
-    let group = GroupBacklog { name: "g".into(), has_members: true, partitions: vec![blocked] };
+    let group = GroupBacklog { retried: None, name: "g".into(), has_members: true, partitions: vec![blocked] };
     let mut check =
         |second| positions.problem(&group, start + Duration::from_secs(second), |_, _| Some("job-`7".into()));
     assert!(check(0).is_none());
@@ -315,7 +315,7 @@ fn a_fetched_first_record_and_an_idle_transaction_are_stalls() {
             let mut backlog = Backlog { partition: 1, consumable: 0..1, ..Backlog::default() };
             change(&mut backlog, second);
             let partitions = vec![Backlog { position: Some(0), ..Backlog::default() }, backlog];
-            let group = GroupBacklog { name: "g".into(), has_members: true, partitions };
+            let group = GroupBacklog { retried: None, name: "g".into(), has_members: true, partitions };
             Vec::from_iter(positions.problem(&group, start + Duration::from_secs(second), |_, _| None))
         })
     };

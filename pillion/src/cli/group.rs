@@ -6,6 +6,7 @@ mod describe;
 mod lag;
 mod list;
 mod places;
+mod reject;
 mod reset;
 
 use anyhow::Result;
@@ -25,7 +26,7 @@ Examples:
   pillion group describe billing                                       members, and lag by partition
   pillion group reset-offsets billing --topic orders --to start        preview only
   pillion group reset-offsets billing --topic orders --to start --execute
-  pillion group config workers --set share.auto.offset.reset=earliest
+  pillion group config workers --set share.redelivery.backoff.ms=5000
   pillion group delete billing -b kafka-1:9092")]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -41,6 +42,7 @@ enum Command {
     Config(config::Config),
     ResetOffsets(reset::ResetOffsets),
     DeleteOffsets(delete::DeleteOffsets),
+    Reject(reject::Reject),
     #[command(alias = "rm")]
     Delete(delete::Delete),
 }
@@ -54,6 +56,7 @@ impl Arguments {
                 Command::Config(config) => config.execute().await,
                 Command::ResetOffsets(reset) => reset.execute().await,
                 Command::DeleteOffsets(delete) => delete.execute().await,
+                Command::Reject(reject) => reject.execute().await,
                 Command::Delete(delete) => delete.execute().await,
             }
         })

@@ -150,9 +150,15 @@ impl Layers {
         for (key, property) in read.settings {
             self.add_of_kafka(&key, property.value, origin.clone());
         }
+        self.keep_kafkas_retention(origin);
         self.kafka_files.push(path.to_owned());
         self.problems.extend(read.problems.into_iter().map(|problem| format!("{}: {problem}", path.display())));
         self.warnings.extend(read.warnings.into_iter().map(|warning| format!("{}: {warning}", path.display())));
+    }
+
+    /// A broker with Kafka's settings deletes records when Kafka would, unless a layer says otherwise.
+    fn keep_kafkas_retention(&mut self, origin: Origin) {
+        self.said.plain.entry("log.retention.readers").or_insert(Setting { value: "ignore".to_owned(), origin });
     }
 
     /// Adds a broker setting of Kafka's, which never reaches a connector.

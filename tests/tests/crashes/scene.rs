@@ -19,13 +19,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// `pillion cdc` from a database to a broker.
 pub(crate) fn connector(postgres: &str, bootstrap: &str, settings: &[&str]) -> Result<Program> {
     let partitions = format!("topic.creation.default.partitions={PARTITIONS}");
-    Pillion::connector(postgres, bootstrap)
-        .halting()
-        .arg("--auto-init")
-        .set(["on.partitions.changed=stop"])
-        .set(settings)
-        .set([partitions])
-        .spawn()
+    Pillion::connector(postgres, bootstrap).halting().arg("--auto-init").set(settings).set([partitions]).spawn()
 }
 
 /// All of it at work.

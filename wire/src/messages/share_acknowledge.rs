@@ -9,6 +9,9 @@ use uuid::Uuid;
 pub use super::share_fetch::{AcknowledgementBatch, LeaderIdAndEpoch, NodeEndpoint};
 use crate::Message;
 
+/// Pillion's session epoch for a request that rejects one record without a session. Apache Kafka refuses it.
+pub const OPERATOR_EPOCH: i32 = i32::MIN + 1;
+
 /// The acknowledgements.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(

@@ -17,7 +17,7 @@ use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
-use crate::storage::losses;
+use crate::storage::{in_words, losses};
 
 /// Asks each group's shard, and answers when all have.
 pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
@@ -28,9 +28,10 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
     let responder = call.responder;
     let broker = Arc::downgrade(&call.broker);
     let runtime = tokio::runtime::Handle::current();
-    let gathering = Arc::new(Gathering::new(group_ids.len(), move |results: Vec<DeletableGroupResult>| {
+    let gathering = Arc::new(Gathering::new(group_ids.len(), move |mut results: Vec<DeletableGroupResult>| {
         runtime.spawn_blocking(move || {
             if let Some(broker) = broker.upgrade() {
+                results.iter_mut().for_each(|result| release_topics(&broker, result));
                 forget_losses(&broker, &results);
             }
             responder.answer(&DeleteGroupsResponse { throttle_time_ms: 0, results });
@@ -52,6 +53,25 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
         }
     }
     Flow::Done
+}
+
+/// Ends a permanent reader's hold on its topics. It may have had no offsets, and so no group. Blocks.
+fn release_topics(broker: &BrokerState, result: &mut DeletableGroupResult) {
+    let is_gone = [ErrorCode::None.code(), ErrorCode::GroupIdNotFound.code()].contains(&result.error_code);
+    if !is_gone || broker.group_configs.get(&result.group_id).retained_pattern().is_none() {
+        return;
+    }
+    result.error_code = match broker.set_retained_topics(&result.group_id, None) {
+        Ok(()) => ErrorCode::None.code(),
+        Err(error) => {
+            tracing::warn!(
+                group = result.group_id,
+                error = in_words(&error),
+                "cannot release a deleted group's topics"
+            );
+            ErrorCode::CoordinatorNotAvailable.code()
+        }
+    };
 }
 
 /// Ends the warnings about records that the deleted groups had not read. Blocks.

@@ -10,15 +10,16 @@ use pillion_wire::messages::incremental_alter_configs::{
 use pillion_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_member, alter_topic, authorize, coded,
+    BROKER_LOGGER, GROUP, Refusal, Resource, alter_broker, alter_group, alter_member, alter_topic, authorize, coded,
     null_value, once, resource_of, times_named,
 };
 use super::{blocking, broker_loggers};
-use crate::api::dispatch::forwarding;
-use crate::api::dispatch::{Call, Flow};
+use crate::api::dispatch::{Call, Flow, forwarding};
 use crate::config::Scope;
+use crate::config::group::RETAINED_TOPICS;
 use crate::config::topic::ConfigChange;
 use crate::security::Operation;
+use crate::storage::losses::SUBSCRIPTION;
 
 /// Changes the settings and answers once that is durable.
 pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flow {
@@ -31,7 +32,7 @@ pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flo
         let answer = |resource: AlterConfigsResource| {
             let key = (resource.resource_type, resource.resource_name.clone());
             let outcome = once(&named, &key)
-                .and_then(|()| authorize(&call.access(), Operation::AlterConfigs, key.0, &key.1))
+                .and_then(|()| authorize_change(&call, &resource))
                 .and_then(|()| alter(&call, &resource, request.validate_only));
             let (error_code, error_message) = coded(outcome);
             let (resource_type, resource_name) = key;
@@ -40,6 +41,16 @@ pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flo
         let responses = request.resources.into_iter().map(answer).collect();
         call.answer(&IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses });
     })
+}
+
+/// A subscription names its topics with the same right with which it commits its offsets.
+fn authorize_change(call: &Call, resource: &AlterConfigsResource) -> Result<(), Refusal> {
+    let AlterConfigsResource { resource_type, resource_name, configs } = resource;
+    let check = |operation| authorize(&call.access(), operation, *resource_type, resource_name);
+    let names_topics = *resource_type == GROUP
+        && resource_name.starts_with(SUBSCRIPTION)
+        && configs.iter().all(|config| config.name == RETAINED_TOPICS);
+    if names_topics && check(Operation::Read).is_ok() { Ok(()) } else { check(Operation::AlterConfigs) }
 }
 
 fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::share_acknowledge::{
-    AcknowledgementBatch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+    AcknowledgementBatch, NodeEndpoint, OPERATOR_EPOCH, PartitionData, ShareAcknowledgeTopicResponse,
 };
 use pillion_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use uuid::Uuid;
@@ -16,6 +16,7 @@ use super::share_sessions::{CLOSE, PartitionId, SessionKey};
 use super::topology::{is_misdirected, name_leader};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{has_enough_replicas, is_leader};
+use crate::coordinator::share::acknowledgement::{Acknowledgement, Outcome};
 use crate::coordinator::share::coordinator::{Member, Pending};
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::{Refusal, acknowledgement};
@@ -29,6 +30,9 @@ pub(super) type Batches = BTreeMap<PartitionId, Vec<AcknowledgementBatch>>;
 
 pub(crate) fn handle(call: Call, request: ShareAcknowledgeRequest) -> Flow {
     let epoch = request.share_session_epoch;
+    if epoch == OPERATOR_EPOCH {
+        return reject_for_operator(call, request);
+    }
     let key = SessionKey::authorize(&call, request.group_id.as_deref(), request.member_id.as_deref());
     let member = match key.and_then(|key| call.resources.share_sessions.acknowledge(&call, &key, epoch)) {
         Ok(member) => member,
@@ -62,6 +66,29 @@ pub(crate) fn handle(call: Call, request: ShareAcknowledgeRequest) -> Flow {
         responder.answer(&response);
     });
     Flow::Done
+}
+
+/// Rejects one record whose lock the client does not hold, as `pillion group reject` asks.
+fn reject_for_operator(call: Call, request: ShareAcknowledgeRequest) -> Flow {
+    let begin = || {
+        let key = SessionKey::authorize(&call, request.group_id.as_deref(), request.member_id.as_deref());
+        let group = key.map(|_| Arc::from(request.group_id.as_deref().unwrap_or_default()))?;
+        let invalid = (ErrorCode::InvalidRequest, "a request without a session must reject one record");
+        let [topic] = &request.topics[..] else { return Err(invalid) };
+        let [partition] = &topic.partitions[..] else { return Err(invalid) };
+        let offset = match acknowledgement::parse(&partition.acknowledgement_batches, false)?[..] {
+            [Acknowledgement { first, last, outcome: Outcome::Reject }] if first == last => first,
+            _ => return Err(invalid),
+        };
+        Readable::new(&call).find((topic.topic_id, partition.partition_index))?;
+        let key = ShareKey { group, topic_id: topic.topic_id, partition: partition.partition_index };
+        Ok(call.broker.shares.reject(&key, offset))
+    };
+    let pending = begin();
+    super::waiting(async move {
+        let (error_code, error_message) = coded(async { pending?.outcome().await }.await);
+        call.answer(&ShareAcknowledgeResponse { error_code, error_message, ..Default::default() });
+    })
 }
 
 /// Finds the partitions of one request that its connection may read.

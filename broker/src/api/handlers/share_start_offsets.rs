@@ -88,11 +88,15 @@ fn begin_all(broker: &BrokerState, group: &Arc<str>, wanted: BTreeMap<Uuid, BTre
         let status = broker.groups.share_topic(group, topic).map_err(group_refusal)?.ok_or(NO_GROUP)?;
         let is_first = status.listed.is_none();
         let admitted = if is_first { admit(broker, group, topic, &status) } else { Ok(()) };
+        let reset = match broker.group_configs.get(group).share.offset_reset {
+            OffsetReset::Auto if broker.shares.has_other_group(topic.id, group) => OffsetReset::Latest,
+            reset => reset,
+        };
         for (index, partition) in topic.partitions.iter().enumerate() {
             if is_first || wanted.contains(&partition.index()) {
                 let key = ShareKey { group: Arc::clone(group), topic_id: topic.id, partition: partition.index() };
                 let (log_epoch, is_reserved) = (broker.leader_epoch(), is_first || index < status.reserved);
-                let pending = admitted.and_then(|()| start_offset(broker, group, &status, partition)).map(|offset| {
+                let pending = admitted.and_then(|()| start_offset(reset, &status, partition)).map(|offset| {
                     broker.shares.start_at(&key, Start { offset, log_epoch, replaces: false, is_reserved }, check_group)
                 });
                 begun.push((key, pending));
@@ -115,17 +119,12 @@ fn admit(broker: &BrokerState, group: &str, topic: &Topic, status: &ShareTopicSt
     Err((ErrorCode::KafkaStorageError, memory.shortage()))
 }
 
-fn start_offset(
-    broker: &BrokerState,
-    group: &str,
-    status: &ShareTopicStatus,
-    partition: &Partition,
-) -> Result<i64, Refusal> {
+fn start_offset(reset: OffsetReset, status: &ShareTopicStatus, partition: &Partition) -> Result<i64, Refusal> {
     let offsets = partition.offsets();
     let is_added = status.listed.as_ref().is_some_and(|listed| listed.binary_search(&partition.index()).is_err());
-    match broker.group_configs.get(group).share.offset_reset {
+    match reset {
         _ if is_added => Ok(offsets.log_start_offset),
-        OffsetReset::Earliest => Ok(offsets.log_start_offset),
+        OffsetReset::Auto | OffsetReset::Earliest => Ok(offsets.log_start_offset),
         OffsetReset::Latest => Ok(offsets.high_watermark),
         OffsetReset::ByDuration(age) => {
             let timestamp = now_ms().saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));

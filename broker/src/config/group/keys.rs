@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::sync::LazyLock;
 
 use pillion_settings::{Description, Kind, Parser, Setting, at_least, boolean, choice, number, text};
+use regex_lite::{Regex, RegexBuilder};
 
 use super::OffsetReset;
 use crate::config::rows::INT_MAX;
@@ -13,8 +14,19 @@ use crate::config::{BrokerConfig, setting};
 
 pub(crate) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// The longest value, in bytes.
+pub(crate) const RETAINED_TOPICS: &str = "retained.topics.pattern";
+
+/// The longest value of any other key, in bytes.
 const VALUE_BYTES_MAX: usize = 256;
+/// The longest value of [`RETAINED_TOPICS`], which fits into a string of the protocol.
+const PATTERN_BYTES_MAX: usize = 32_000;
+/// The most memory of a compiled pattern.
+const COMPILED_PATTERN_BYTES_MAX: usize = 2 << 20;
+
+/// Compiles a value of [`RETAINED_TOPICS`], which must match a whole name.
+pub(super) fn compile_pattern(pattern: &str) -> Option<Regex> {
+    RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_PATTERN_BYTES_MAX).build().ok()
+}
 
 /// A key that a group may set. The broker's `group.NAME`, if it has such a setting, provides the default.
 pub(crate) struct GroupConfigKey(Setting<()>);
@@ -42,7 +54,13 @@ fn bounded(name: &'static str, floor: i128, documentation: &'static str) -> Grou
 }
 
 /// The longest delay before a record is delivered again.
-pub(super) const BACKOFF_MS_MAX: u32 = 3_600_000;
+pub(in crate::config) const BACKOFF_MS_MAX: u32 = 3_600_000;
+
+/// The values of `share.auto.offset.reset`.
+pub(in crate::config) fn offset_reset() -> Parser<String> {
+    text("auto, earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H")
+        .matching(|text| OffsetReset::parse(text).is_some())
+}
 
 const ANY_TEXT: &str = "at most 256 bytes";
 const BATCHING: &str = "the longest time for which a large group batches changes before it computes an assignment";
@@ -56,16 +74,17 @@ pub(crate) static GROUP_CONFIG_KEYS: LazyLock<Vec<GroupConfigKey>> = LazyLock::n
     bounded("consumer.heartbeat.interval.ms", 1, "the heartbeat interval of a consumer group's members"),
     bounded("consumer.assignment.interval.ms", 0, BATCHING),
     key("consumer.assignor.offload.enable", boolean(), "true", NO_TUNING),
+    key(RETAINED_TOPICS, text("a regular expression of at most 32000 bytes").matching(|pattern| compile_pattern(pattern).is_some()), "",
+        "the topics whose unread records are kept until the group is deleted; pillion sets it for subscriptions and services"),
     bounded("share.session.timeout.ms", 1,
         "the time without a heartbeat after which a member of a share group is removed"),
     bounded("share.heartbeat.interval.ms", 1, "the heartbeat interval of a share group's members"),
     bounded("share.record.lock.duration.ms", 1_000, "the time that a share consumer has to acknowledge a record"),
-    bounded("share.delivery.count.limit", 2, "the number of times that a record is delivered before it is archived"),
-    key("share.redelivery.backoff.ms", number::<i64>(0..=BACKOFF_MS_MAX.into()), "0",
-        "the delay before a released record is delivered again; it doubles with each delivery, up to an hour"),
+    bounded("share.delivery.count.limit", 2, "the number of times that a record is delivered before it is archived; it applies if it is set, or with a dead-letter topic"),
+    key("share.redelivery.backoff.ms", number::<i64>(0..=BACKOFF_MS_MAX.into()), "1000",
+        "the delay before a released record is delivered again; it doubles with each delivery, up to 256 times as long or an hour"),
     bounded("share.partition.max.record.locks", 100, "the number of records that may be in flight in one partition"),
-    key("share.auto.offset.reset", text("earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H")
-        .matching(|text| OffsetReset::parse(text).is_some()), "latest",
+    key("share.auto.offset.reset", offset_reset(), "auto",
         "the offset at which the group starts in a partition that it has not read before"),
     key("share.isolation.level", choice(&[("read_committed", true), ("read_uncommitted", false)]), "read_uncommitted",
         "whether the records of open and aborted transactions are delivered"),
@@ -120,7 +139,8 @@ impl GroupConfigKey {
     pub(super) fn normalize(&self, value: &str, broker: &BrokerConfig) -> Result<String, String> {
         let value = value.trim();
         let Some((min, max)) = self.range(broker) else {
-            let written = self.0.set(&mut (), value).ok().filter(|written| written.len() <= VALUE_BYTES_MAX);
+            let bytes_max = if self.name == RETAINED_TOPICS { PATTERN_BYTES_MAX } else { VALUE_BYTES_MAX };
+            let written = (value.len() <= bytes_max).then(|| self.0.set(&mut (), value).ok()).flatten();
             return written.ok_or_else(|| self.expected.clone());
         };
         let number = value.parse().ok().filter(|number| (min..=max).contains(number));

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-pub(crate) use keys::{DEAD_LETTER_TOPIC, GROUP_CONFIG_KEYS, GroupConfigKey};
+pub(super) use keys::{BACKOFF_MS_MAX, offset_reset};
+pub(crate) use keys::{DEAD_LETTER_TOPIC, GROUP_CONFIG_KEYS, GroupConfigKey, RETAINED_TOPICS};
 pub(crate) use offset_reset::OffsetReset;
 
 use super::BrokerConfig;
@@ -20,6 +21,8 @@ use super::topic::ConfigChange;
 
 /// The stored entry for [`GroupConfig::dead_letter_author`], as `ADDRESS USER`. Clients can neither see nor set it.
 const DEAD_LETTER_AUTHOR: &str = "pillion.dead.letter.author";
+
+const BACKOFF_DOUBLINGS_MAX: u16 = 8;
 
 /// A group's own settings and their effective values.
 #[derive(Debug, Clone)]
@@ -39,7 +42,10 @@ pub(crate) struct GroupConfig {
 #[derive(Debug, Clone)]
 pub(crate) struct ShareConfig {
     pub(crate) lock_duration: Duration,
+    /// The number of deliveries by which a failing record is delivered alone.
     pub(crate) delivery_limit: i16,
+    /// Whether it is then archived. Otherwise it is retried until it succeeds or is rejected.
+    pub(crate) gives_up: bool,
     /// The delay after a record's first failed delivery.
     backoff: Duration,
     /// The most offsets that may be in flight in one partition.
@@ -54,7 +60,8 @@ pub(crate) struct ShareConfig {
 impl ShareConfig {
     /// The delay after a record's delivery has failed this many times.
     pub(crate) fn backoff_after(&self, deliveries: i16) -> Duration {
-        let factor = 2_u32.saturating_pow(deliveries.unsigned_abs().saturating_sub(1).into());
+        let factor =
+            2_u32.saturating_pow(deliveries.unsigned_abs().saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX).into());
         self.backoff.saturating_mul(factor).min(Duration::from_millis(keys::BACKOFF_MS_MAX.into()))
     }
 }
@@ -99,6 +106,16 @@ impl GroupConfig {
     /// The settings that the group has set.
     pub(crate) fn entries(&self) -> &BTreeMap<&'static str, String> {
         &self.entries
+    }
+
+    /// The value of `retained.topics.pattern`, which only a permanent reader has.
+    pub(crate) fn retained_pattern(&self) -> Option<&str> {
+        self.entries.get(RETAINED_TOPICS).map(String::as_str).filter(|pattern| !pattern.is_empty())
+    }
+
+    /// Compiles [`Self::retained_pattern`].
+    pub(crate) fn retained_topics(&self) -> Option<regex_lite::Regex> {
+        keys::compile_pattern(self.retained_pattern()?)
     }
 
     /// The user that last changed the dead-letter settings, and its address. `None` if no ACL restricts that user.
@@ -153,15 +170,19 @@ impl GroupConfig {
         let values = Values { entries: &entries, broker };
         let millis = |number: i64| Duration::from_millis(number.unsigned_abs());
         let own_duration = |name| values.own_number(name).map(millis);
+        let dead_letter_topic = Some(values.text(DEAD_LETTER_TOPIC)).filter(|name| !name.is_empty()).map(Arc::from);
+        let has_limit = entries.contains_key("share.delivery.count.limit")
+            || broker.given.contains("group.share.delivery.count.limit");
         let share = ShareConfig {
+            gives_up: has_limit || dead_letter_topic.is_some(),
             lock_duration: millis(values.number("share.record.lock.duration.ms")),
             delivery_limit: i16::try_from(values.number("share.delivery.count.limit")).unwrap_or(i16::MAX),
             backoff: millis(values.number("share.redelivery.backoff.ms")),
             record_locks: values.number("share.partition.max.record.locks"),
-            offset_reset: OffsetReset::parse(&values.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
+            offset_reset: OffsetReset::parse(&values.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Auto),
             read_committed: values.text("share.isolation.level") == "read_committed",
             allows_renewal: values.text("share.renew.acknowledge.enable") == "true",
-            dead_letter_topic: Some(values.text(DEAD_LETTER_TOPIC)).filter(|name| !name.is_empty()).map(Arc::from),
+            dead_letter_topic,
             copies_dead_letters: values.text("errors.deadletterqueue.copy.record.enable") == "true",
         };
         Self {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OffsetReset {
+    /// The beginning for a topic's first share group, and the end for later ones, which would repeat its jobs.
+    Auto,
     Earliest,
     Latest,
     /// The first record that is at most this old.
@@ -13,6 +15,7 @@ pub(crate) enum OffsetReset {
 impl OffsetReset {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
+            "auto" => Some(Self::Auto),
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
             _ => parse_duration(text.strip_prefix("by_duration:")?).map(Self::ByDuration),

@@ -224,6 +224,16 @@ impl ShareCoordinator {
         })
     }
 
+    /// Rejects one record for an operator, who holds no lock.
+    pub(crate) fn reject(&self, key: &ShareKey, offset: i64) -> Pending {
+        request(self.shard(key), |core, waiter, now, actions| core.reject(key, offset, waiter, now, actions))
+    }
+
+    /// Whether another share group is known to have started a topic.
+    pub(crate) fn has_other_group(&self, topic_id: Uuid, group: &str) -> bool {
+        self.shards.all().any(|shard| shard.ask(|core, _| core.has_other_group(topic_id, group)) == Ok(true))
+    }
+
     /// Deletes a group's state for one topic, or for all topics. `check` runs under each shard's lock, and can refuse.
     pub(crate) fn delete(
         &self,

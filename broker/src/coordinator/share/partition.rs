@@ -213,6 +213,22 @@ impl SharePartition {
         Ok(())
     }
 
+    /// Rejects a record that has been delivered and is not finished, whoever holds its lock.
+    ///
+    /// # Errors
+    /// INVALID_RECORD_STATE for any other record.
+    pub(super) fn reject(&mut self, offset: i64, config: &ShareConfig) -> Result<(), Refusal> {
+        let is_open = |run: Run| run.count > 0 && !run.is_finished() && !matches!(run.state, State::Archiving { .. });
+        if offset < self.window.start() || !self.window.within(offset, offset).all(is_open) {
+            return Err((
+                ErrorCode::InvalidRecordState,
+                "the group has finished this record, or has not received it yet",
+            ));
+        }
+        self.transition(offset, offset, |_| discarded(true, config));
+        Ok(())
+    }
+
     fn check(&self, owner: Owner, acknowledgement: &Acknowledgement, config: &ShareConfig) -> Result<(), Refusal> {
         let Acknowledgement { first, last, outcome } = *acknowledgement;
         if last >= self.window.end() && self.window.end() > self.window.start() {
@@ -375,7 +391,11 @@ fn retry_size(run: &Run, delivery_limit: i16) -> Option<i64> {
 }
 
 fn after_failure(run: &Run, config: &ShareConfig, now: MonotonicMs) -> State {
-    if run.count < config.delivery_limit { delayed(run, config, now) } else { discarded(false, config) }
+    if run.count < config.delivery_limit || !config.gives_up {
+        delayed(run, config, now)
+    } else {
+        discarded(false, config)
+    }
 }
 
 fn delayed(run: &Run, config: &ShareConfig, now: MonotonicMs) -> State {

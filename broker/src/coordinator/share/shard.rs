@@ -223,6 +223,23 @@ impl ShareShard {
         }
     }
 
+    /// As [`SharePartition::reject`]. It responds once that is durable.
+    pub(super) fn reject(&mut self, key: &ShareKey, offset: i64, waiter: WaiterId, now: Moment, actions: &mut Actions) {
+        let config = (self.limits.config_of)(&key.group);
+        let unknown = (ErrorCode::UnknownTopicOrPartition, "no share group of this name reads this partition");
+        let outcome = self.ready(key).ok_or(unknown).and_then(|partition| partition.reject(offset, &config.share));
+        if outcome.is_err() {
+            return actions.push(Action::Answer(waiter, outcome));
+        }
+        count(&self.limits.counters.rejected, 1);
+        self.commit(key, Then::Answer(waiter), now, actions);
+    }
+
+    /// Whether a group other than `group` has started a topic.
+    pub(super) fn has_other_group(&self, topic_id: uuid::Uuid, group: &str) -> bool {
+        self.partitions.keys().any(|key| key.topic_id == topic_id && *key.group != *group)
+    }
+
     /// Releases the locks of a member whose session has ended.
     pub(super) fn release(&mut self, group: &Arc<str>, owner: Owner, now: Moment, actions: &mut Actions) {
         let config = (self.limits.config_of)(group);

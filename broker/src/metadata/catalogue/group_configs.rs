@@ -102,6 +102,12 @@ impl GroupConfigs {
         self.groups.read().keys().cloned().collect()
     }
 
+    /// The groups that have `retained.topics.pattern`.
+    pub(crate) fn permanent_readers(&self) -> Vec<String> {
+        let groups = self.groups.read();
+        groups.iter().filter(|(_, (config, _))| config.retained_pattern().is_some()).map(|(id, _)| id.clone()).collect()
+    }
+
     /// Changes a group's settings, durably. Blocks.
     ///
     /// # Errors

@@ -162,6 +162,12 @@ impl ReplicaLog for Partition {
         state.planned_start.is_some()
     }
 
+    fn follow_compaction(&self, cleaned_offset: i64) {
+        if let Some(replica) = &mut self.state.lock().replica {
+            replica.leaders_cleaned_offset = cleaned_offset;
+        }
+    }
+
     fn truncate(
         self: Arc<Self>,
         epoch: i32,

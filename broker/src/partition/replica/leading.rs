@@ -17,6 +17,8 @@ pub(in crate::partition) struct Replica {
     /// The log's end when it was last opened. Recovery treats all markers below it as committed, so compaction waits
     /// until they are.
     pub(super) recovered_end: i64,
+    /// The last cleaned offset that the leader has sent. Only the leader knows the readers, so a follower compacts no further.
+    pub(in crate::partition) leaders_cleaned_offset: i64,
     /// Set while the log is being shortened.
     pub(super) rewind: Option<Rewind>,
 }
@@ -35,7 +37,15 @@ impl Rewind {
 impl Replica {
     pub(in crate::partition) fn new(hub: &Arc<ReplicationHub>, log: &Log, index: i32) -> Box<Self> {
         let (hub, key, recovered_end) = (Arc::clone(hub), (log.topic_id(), index), log.next_offset());
-        Box::new(Self { hub, key, followers: Followers::default(), committed: 0, recovered_end, rewind: None })
+        Box::new(Self {
+            hub,
+            key,
+            followers: Followers::default(),
+            committed: 0,
+            recovered_end,
+            leaders_cleaned_offset: 0,
+            rewind: None,
+        })
     }
 
     pub(in crate::partition) fn rewind(&self) -> Option<Rewind> {

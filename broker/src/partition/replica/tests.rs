@@ -256,11 +256,14 @@ fn only_the_leader_applies_retention() {
     let expiring = crate::storage::log::LogConfig { retention_ms: 0, ..config(false) };
     let (leader, follower) = (Node::leader(expiring, &[2]), Node::new(expiring, Role::Follower));
     overwrite(&leader, 30);
-    assert!(!leader.partition.apply_retention(leader.partition.expiring(i64::MAX).end), "nothing is committed");
+    assert!(
+        !leader.partition.apply_retention(leader.partition.expiring(crate::partition::NO_HOLD, i64::MAX).end),
+        "nothing is committed"
+    );
     follower.follow(&leader, 2).expect("follows");
     assert!(
-        !follower.partition.apply_retention(follower.partition.expiring(i64::MAX).end)
-            && leader.partition.apply_retention(leader.partition.expiring(i64::MAX).end)
+        !follower.partition.apply_retention(follower.partition.expiring(crate::partition::NO_HOLD, i64::MAX).end)
+            && leader.partition.apply_retention(leader.partition.expiring(crate::partition::NO_HOLD, i64::MAX).end)
     );
     follower.follow(&leader, 2).expect("follows");
     assert!(follower.partition.has_segments_below_start());

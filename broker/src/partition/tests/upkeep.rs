@@ -116,7 +116,7 @@ fn filled(disk: &SimulatedDisk) -> Arc<Partition> {
     partition.write_checkpoint().expect("saves the epochs that the recovery point waits for");
     wait_until_recovery_point(&partition, 40);
     partition.checkpoint_written(&partition.checkpoint());
-    assert!(partition.cleanable(NOW_MS).is_some());
+    assert!(partition.cleanable(crate::partition::NO_HOLD, NOW_MS).is_some());
     partition
 }
 
@@ -126,7 +126,9 @@ fn the_partition_answers_while_the_names_of_compacted_segments_are_synced() {
     let partition = filled(&disk);
     let cleaned = disk.hold_syncs_of("/data/t-0/00000000000000000000.log.cleaned");
     let compacting = Arc::clone(&partition);
-    let compacting = thread::spawn(move || compacting.compact(1 << 20, NOW_MS, &AtomicBool::new(false)));
+    let compacting = thread::spawn(move || {
+        compacting.compact(1 << 20, crate::partition::CompactionHold::NONE, NOW_MS, &AtomicBool::new(false))
+    });
     wait_until_held(&cleaned);
     let names = disk.hold_syncs_of("/data/t-0");
     cleaned.release();
@@ -142,13 +144,19 @@ fn retention_that_is_quicker_than_compaction_only_ends_its_round() {
     let partition = filled(&disk);
     let cleaned = disk.hold_syncs_of("/data/t-0/00000000000000000000.log.cleaned");
     let compacting = Arc::clone(&partition);
-    let compacting = thread::spawn(move || compacting.compact(1 << 20, NOW_MS, &AtomicBool::new(false)));
+    let compacting = thread::spawn(move || {
+        compacting.compact(1 << 20, crate::partition::CompactionHold::NONE, NOW_MS, &AtomicBool::new(false))
+    });
     wait_until_held(&cleaned);
     delete_records(&partition, 30).expect("deletes");
     assert!(partition.remove_segments(NOW_MS).expect("removes") > 0);
     cleaned.release();
     assert!(matches!(compacting.join().expect("ends"), Err(CompactionError::Stopped)));
-    assert!(partition.compact(1 << 20, NOW_MS, &AtomicBool::new(false)).expect("compacts what is left"));
+    assert!(
+        partition
+            .compact(1 << 20, crate::partition::CompactionHold::NONE, NOW_MS, &AtomicBool::new(false))
+            .expect("compacts what is left")
+    );
     let slice = partition.read(30, 1, ReadFrom::Disk, Isolation::ReadUncommitted).expect("reads");
     assert!(slice.is_some());
     assert!(partition.read(29, 1, ReadFrom::Disk, Isolation::ReadUncommitted).is_err());
@@ -249,7 +257,8 @@ fn whichever_operation_of_a_compaction_fails_the_partition_is_whole_or_offline_a
         let end = partition.offsets().log_end_offset;
         let before = disk.operations();
         disk.fail_nth_operation(before + operation);
-        let outcome = partition.compact(1 << 20, NOW_MS, &AtomicBool::new(false));
+        let outcome =
+            partition.compact(1 << 20, crate::partition::CompactionHold::NONE, NOW_MS, &AtomicBool::new(false));
         if disk.operations() < before + operation {
             assert!(outcome.expect("nothing failed"));
             break;

@@ -159,7 +159,9 @@ impl Run {
     fn compact(&mut self) {
         self.partition.expect_compaction();
         self.write_checkpoint();
-        self.partition.compact(1 << 12, self.now_ms, &AtomicBool::new(false)).unwrap();
+        self.partition
+            .compact(1 << 12, crate::partition::CompactionHold::NONE, self.now_ms, &AtomicBool::new(false))
+            .unwrap();
         let PartitionOffsets { log_start_offset, log_end_offset, .. } = self.partition.offsets();
         let offsets = log_start_offset..log_end_offset;
         let mut wanted = Wanted { offsets, bytes_max: 4096, isolation: Isolation::ReadUncommitted };
@@ -174,7 +176,7 @@ impl Run {
     fn retain(&mut self, retention_bytes: i64, cut: Option<u64>) {
         let resting = self.end_below(i64::MAX);
         self.partition.configure(Arc::new(LogConfig { retention_bytes, ..self.config }));
-        let start = self.partition.expiring(self.now_ms).end;
+        let start = self.partition.expiring(crate::partition::NO_HOLD, self.now_ms).end;
         assert!(start <= resting || !self.open.is_empty(), "a consumer at {resting} is out of range");
         self.partition.apply_retention(start);
         self.committed.retain(|offset, _| *offset >= start);

@@ -178,6 +178,9 @@ impl Copier {
                         self.report(key, Report::Synced);
                     }
                 }
+                if cleaned_offset > 0 {
+                    log.follow_compaction(cleaned_offset);
+                }
                 // Also after a failed append: a new log start frees a full disk.
                 if log.adopt(high_watermark, log_start_offset) {
                     self.moved_starts.push(key);

@@ -50,7 +50,7 @@ struct Stream {
     first_offset: i64,
     next_offset: i64,
     /// The last high watermark and log start that were sent, as far as the follower had synced and could adopt them.
-    adopted: (i64, i64),
+    adopted: (i64, i64, i64),
 }
 
 /// The follower has not acknowledged `target`, which was the log's end at `since`.
@@ -231,7 +231,7 @@ impl Session {
         let Stage::Streaming(stream) = state.logs.get_mut(&key)? else { return None };
         let (offset, synced) = (stream.next_offset, stream.acknowledged.offset);
         let ReplicaPositions { high_watermark, log_start_offset, cleaned_offset, .. } = log;
-        let adoptable = (high_watermark.min(synced), log_start_offset.min(synced));
+        let adoptable = (high_watermark.min(synced), log_start_offset.min(synced), cleaned_offset);
         match &offsets {
             Some(offsets) if offsets.start == offset => stream.next_offset = offsets.end,
             None if stream.adopted != adoptable => {}
@@ -267,7 +267,7 @@ impl State {
             (Agreement::Matches, Stage::Streaming(stream)) => stream.acknowledged = position,
             (Agreement::Matches, stage) => {
                 let (first_offset, next_offset) = (position.offset, position.offset);
-                let stream = Stream { acknowledged: position, first_offset, next_offset, adopted: (-1, -1) };
+                let stream = Stream { acknowledged: position, first_offset, next_offset, adopted: (-1, -1, -1) };
                 *stage = Stage::Streaming(stream);
             }
             (_, stage) => *stage = Stage::Rejected(agreement),

@@ -1,14 +1,16 @@
 //! The cleaner: compacts the logs that are due one at a time, beginning with the largest share of uncompacted bytes.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use pillion_trace_context::clock::now_ms;
 
-use super::Signal;
+use super::holds::Candidate;
+use super::{Signal, holds};
 use crate::config::{Layer, setting};
-use crate::partition::Partition;
+use crate::metadata::catalogue::Topic;
+use crate::partition::{CompactionHold, NO_HOLD, Partition};
 use crate::state::BrokerState;
 use crate::storage::log::compaction::{CompactionError, plan};
 
@@ -53,14 +55,14 @@ fn compact_due(broker: &BrokerState, signal: &Signal, buffer_bytes: usize, faile
         return false;
     }
     // Only what the next start will trust is compacted, and it must know that there may be holes.
-    due.iter().for_each(|partition| partition.expect_compaction());
+    due.iter().for_each(|(partition, _)| partition.expect_compaction());
     if let Err(error) = broker.write_checkpoints() {
         tracing::warn!(%error, "cannot write the checkpoint files, so no logs are compacted");
         return false;
     }
     let mut progressed = false;
-    for partition in due {
-        let outcome = partition.compact(buffer_bytes, now_ms(), signal.stopping());
+    for (partition, hold) in due {
+        let outcome = partition.compact(buffer_bytes, hold, now_ms(), signal.stopping());
         if signal.stopping().load(std::sync::atomic::Ordering::Relaxed) {
             return false;
         }
@@ -97,14 +99,42 @@ fn key_map_bytes(broker: &BrokerState) -> usize {
     if is_explicit { bytes } else { bytes.min(broker.partitions.decompression.key_map_bytes()) }
 }
 
-/// The partitions that are due, those that need it most first.
-fn due(broker: &BrokerState, failed: &[Failed]) -> Vec<Arc<Partition>> {
+/// The partitions that are due although their readers hold a part of them, those that need it most first.
+fn due(broker: &BrokerState, failed: &[Failed]) -> Vec<(Arc<Partition>, CompactionHold)> {
     let now_ms = now_ms();
     let failed: HashSet<_> = failed.iter().map(|one| one.partition.as_ptr()).collect();
     let topics = broker.topics.snapshot();
-    let partitions = topics.all().filter(|topic| topic.config.is_compacted()).flat_map(|topic| &topic.partitions);
-    let due = partitions
-        .filter(|partition| !failed.contains(&Arc::as_ptr(partition)))
-        .filter_map(|partition| Some((Arc::clone(partition), partition.cleanable(now_ms)?)));
+    let mut dirty = Vec::new();
+    for topic in topics.all().filter(|topic| topic.config.is_compacted()) {
+        let partitions = topic.partitions.iter().filter(|partition| !failed.contains(&Arc::as_ptr(partition)));
+        dirty.extend(partitions.filter(|it| it.cleanable(NO_HOLD, now_ms).is_some()).map(|it| (topic, it)));
+    }
+    let holds = find_holds(broker, &dirty);
+    let due = dirty.into_iter().zip(holds).filter_map(|((_, partition), hold)| {
+        Some(((Arc::clone(partition), hold), partition.cleanable(hold.records_from, now_ms)?))
+    });
     plan::filthiest_first(due)
+}
+
+/// The hold of each partition. Blocks.
+fn find_holds(broker: &BrokerState, dirty: &[(&Arc<Topic>, &Arc<Partition>)]) -> Vec<CompactionHold> {
+    let has_readers = |topic: &Topic| broker.config.log.waits_for_readers && !topic.name.starts_with("__");
+    let is_led = |partition: &Partition| partition.leaders_cleaned_offset().is_none();
+    let led = dirty.iter().filter(|(topic, partition)| has_readers(topic) && is_led(partition));
+    let candidates =
+        Vec::from_iter(led.map(|(_, partition)| Candidate { partition, end: partition.offsets().last_stable_offset }));
+    let found = holds::find(broker, &candidates, None).unwrap_or_else(|_| vec![0; candidates.len()]);
+    // Records that arrive from now on are unread.
+    let found = candidates.iter().zip(found).map(|(it, hold)| (std::ptr::from_ref(it.partition), hold.min(it.end)));
+    let found: HashMap<_, _> = found.collect();
+
+    let hold_of = |(topic, partition): &(&Arc<Topic>, &Arc<Partition>)| {
+        if !has_readers(topic) {
+            return CompactionHold::NONE;
+        }
+        let offset = found.get(&Arc::as_ptr(partition)).copied().or(partition.leaders_cleaned_offset()).unwrap_or(0);
+        let records_from = if holds::compaction_waits(broker, topic) { offset } else { NO_HOLD };
+        CompactionHold { records_from, tombstones_from: offset }
+    };
+    dirty.iter().map(hold_of).collect()
 }

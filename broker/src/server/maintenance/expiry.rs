@@ -1,4 +1,5 @@
-//! Retention, and the recording of the records that it deletes before an active group has read them.
+//! Retention, and the recording of the records that it deletes before an active group has read them. That happens only
+//! where no [hold](super::holds) applies.
 //!
 //! The groups are checked before a log's start moves, because a consumer resets its position as soon as it has.
 
@@ -11,11 +12,13 @@ use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
 
+use super::holds;
+use super::holds::{Candidate, RecentPositions};
 use crate::coordinator::groups::description::GroupType;
 use crate::coordinator::groups::shard::activity::{Reading, activity_time_ms};
 use crate::metadata::catalogue::TopicsSnapshot;
 use crate::partition::scan::has_records;
-use crate::partition::{Isolation, Partition};
+use crate::partition::{Isolation, NO_HOLD, Partition};
 use crate::state::BrokerState;
 use crate::storage::losses::{self, LossKind, SUBSCRIPTION, Subject};
 
@@ -25,15 +28,14 @@ struct Expiring<'a> {
 }
 
 /// Moves the logs' starts, except where a loss cannot be recorded yet. Returns whether there are segments to delete.
-pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, started_ms: i64, now_ms: i64) -> bool {
-    let partitions = || topics.all().flat_map(|topic| &topic.partitions);
-    let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
-    for partition in partitions() {
-        let offsets = partition.expiring(now_ms);
-        if !offsets.is_empty() {
-            by_topic.entry(partition.topic()).or_default().push(Expiring { partition, offsets });
-        }
-    }
+pub(super) fn apply_retention(
+    broker: &BrokerState,
+    topics: &TopicsSnapshot,
+    recent: &mut RecentPositions,
+    started_ms: i64,
+    now_ms: i64,
+) -> bool {
+    let mut by_topic = find_expiring(broker, topics, recent, now_ms);
     let activity_ms = activity_time_ms(started_ms, now_ms);
     let recorded = record_unread(broker, &mut by_topic, activity_ms);
     match recorded.and_then(|()| resting::advance_groups(broker, &by_topic, activity_ms)) {
@@ -49,7 +51,32 @@ pub(super) fn apply_retention(broker: &BrokerState, topics: &TopicsSnapshot, sta
     for Expiring { partition, offsets } in by_topic.values().flatten() {
         partition.apply_retention(offsets.end);
     }
-    partitions().any(|partition| partition.has_segments_below_start())
+    topics.all().flat_map(|topic| &topic.partitions).any(|partition| partition.has_segments_below_start())
+}
+
+/// The offsets to delete, by topic. They omit those that are held for a reader.
+fn find_expiring<'a>(
+    broker: &BrokerState,
+    topics: &'a TopicsSnapshot,
+    recent: &mut RecentPositions,
+    now_ms: i64,
+) -> BTreeMap<&'a str, Vec<Expiring<'a>>> {
+    let candidates = holds::expired_by_broker_time(broker, topics, now_ms);
+    recent.age(broker.topic_defaults().retention_ms, now_ms);
+    let found = holds::find(broker, &candidates, Some(recent)).unwrap_or_else(|_| vec![0; candidates.len()]);
+    // The readers were checked only up to each candidate's end.
+    let held = candidates.iter().zip(found).map(|(Candidate { partition, end }, hold)| (*partition, hold.min(*end)));
+    let unconditional = topics.all().filter(|topic| !holds::retention_waits(broker, topic));
+    let unconditional = unconditional.flat_map(|topic| &topic.partitions).map(|it| (&**it, NO_HOLD));
+
+    let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
+    for (partition, hold) in held.chain(unconditional) {
+        let offsets = partition.expiring(hold, now_ms);
+        if !offsets.is_empty() {
+            by_topic.entry(partition.topic()).or_default().push(Expiring { partition, offsets });
+        }
+    }
+    by_topic
 }
 
 /// Records each group's losses, and removes the topics for which that fails.

@@ -9,9 +9,10 @@ use pillion_trace_context::clock::now_ms;
 use super::{BrokerObserver, sorted_groups};
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::coordinator::groups::description::GroupType;
-use crate::coordinator::share::window::State;
+use crate::coordinator::share::window::{Run, State};
 use crate::partition::Partition;
 use crate::state::BrokerState;
+use crate::storage::losses::SUBSCRIPTION;
 
 /// Two of the console's checks.
 const RECENT_MS: u64 = 10_000;
@@ -23,8 +24,23 @@ pub struct GroupBacklog {
     pub name: Arc<str>,
     /// Whether any consumer has joined it.
     pub has_members: bool,
-    /// The partitions of its members' topics or, without members, of the topics in which it has offsets.
+    /// The partitions of its members' topics or, without members, of a service's topics or those in which it has offsets.
     pub partitions: Vec<Backlog>,
+    /// The unfinished record of a share group that has been delivered most often.
+    pub retried: Option<RetriedRecord>,
+}
+
+/// A record that a share group has received more than once.
+#[derive(Debug)]
+pub struct RetriedRecord {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
+    /// The record's offset.
+    pub offset: i64,
+    /// The number of its deliveries.
+    pub deliveries: i16,
 }
 
 /// A group's progress in one partition.
@@ -68,6 +84,11 @@ impl BrokerObserver {
         })
     }
 
+    /// Whether a share group has a delivery limit. Its settings show a default that may not apply.
+    pub fn share_group_gives_up(&self, group: &str) -> Option<bool> {
+        Some(self.observed.state.upgrade()?.group_configs.get(group).share.gives_up)
+    }
+
     /// Visits every group, whatever the observer's user may describe. It may block.
     pub fn visit_backlogs(&self, visit: &mut dyn FnMut(GroupBacklog)) {
         let Some(state) = self.observed.state.upgrade() else { return };
@@ -78,7 +99,8 @@ impl BrokerObserver {
                 GroupType::Share => of_share_group(&state, shard, &name),
                 GroupType::Classic | GroupType::Consumer => of_consumer_group(&state, shard, &name),
             };
-            visit(GroupBacklog { name, has_members, partitions });
+            let retried = if group.group_type == GroupType::Share { most_retried(&state, &name) } else { None };
+            visit(GroupBacklog { name, has_members, partitions, retried });
         }
     }
 }
@@ -87,7 +109,13 @@ fn of_consumer_group(state: &BrokerState, shard: &HostedShard, group: &str) -> V
     let read = shard.ask(|core, _| (core.member_topics(group), core.committed_by_topic(group, usize::MAX)));
     let (subscribed, committed) = read.unwrap_or_default();
     let committed = BTreeMap::from_iter(committed);
-    let names = subscribed.unwrap_or_else(|| committed.keys().map(ToString::to_string).collect());
+    let names = subscribed.unwrap_or_else(|| match state.group_configs.get(group).retained_topics() {
+        Some(pattern) if !group.starts_with(SUBSCRIPTION) => {
+            let topics = state.topics.snapshot();
+            topics.all().filter(|topic| pattern.is_match(&topic.name)).map(|topic| topic.name.to_string()).collect()
+        }
+        _ => committed.keys().map(ToString::to_string).collect(),
+    });
     let mut backlogs = Vec::new();
     for topic in names.iter().filter_map(|name| state.topics.by_name(name)) {
         let offsets = committed.get(&topic.name).map_or(&[][..], Vec::as_slice);
@@ -122,4 +150,17 @@ fn of_share_group(state: &BrokerState, shard: &HostedShard, group: &Arc<str>) ->
         }
     }
     backlogs.into_values().collect()
+}
+
+fn most_retried(state: &BrokerState, group: &Arc<str>) -> Option<RetriedRecord> {
+    let is_retried = |run: &Run| {
+        run.count > 1 && matches!(run.state, State::Available | State::Acquired { .. } | State::Delayed { .. })
+    };
+    let runs = state
+        .shares
+        .windows(group)
+        .flat_map(|(key, runs)| runs.into_iter().filter(is_retried).map(move |run| (key.topic_id, key.partition, run)));
+    let (topic_id, partition, run) = runs.min_by_key(|(_, _, run)| std::cmp::Reverse(run.count))?;
+    let topic = Arc::clone(&state.topics.snapshot().by_id(&topic_id)?.name);
+    Some(RetriedRecord { topic, partition, offset: run.first, deliveries: run.count })
 }

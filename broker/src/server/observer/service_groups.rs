@@ -1,10 +1,15 @@
 //! Stores which groups belong to long-running services, so that the console knows it after a restart, a failover or a
 //! restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use pillion_trace_context::clock::now_ms;
 
 use super::BrokerObserver;
+use super::backlog::GroupBacklog;
 pub use crate::metadata::catalogue::ServiceGroup;
+use crate::server::maintenance::holds;
+pub use crate::server::maintenance::holds::RetainingGroup;
 use crate::storage::in_words;
 
 impl BrokerObserver {
@@ -22,6 +27,34 @@ impl BrokerObserver {
         {
             tracing::debug!(error = in_words(&error), "cannot store the state of the services' groups");
         }
+    }
+
+    /// Makes a service's group the permanent reader of its members' topics, or a former service's an ordinary reader again.
+    /// The caller's next check repeats a failed write. Blocks.
+    pub fn retain_for_service(&self, group: &GroupBacklog, is_service: bool) {
+        let Some(state) = self.observed.state.upgrade() else { return };
+        let config = state.group_configs.get(&group.name);
+        let members =
+            state.groups.shard(&group.name).and_then(|shard| shard.ask(|core, _| core.member_topics(&group.name)));
+        let topics = match members.ok().flatten().filter(|topics| !topics.is_empty()) {
+            _ if !is_service => BTreeSet::new(),
+            Some(topics) => topics,
+            None if config.retained_pattern().is_some() => return,
+            None => group.partitions.iter().map(|backlog| backlog.topic.to_string()).collect(),
+        };
+        let names = Vec::from_iter(topics.iter().map(|topic| regex_lite::escape(topic)));
+        let pattern = Some(names.join("|")).filter(|pattern| !pattern.is_empty());
+        if pattern.as_deref() != config.retained_pattern()
+            && let Err(error) = state.set_retained_topics(&group.name, pattern)
+        {
+            tracing::debug!(error = in_words(&error), "cannot store the topics of a service's group");
+        }
+    }
+
+    /// The permanent readers that keep old records on the disk, the one with the most bytes first. Blocks.
+    #[must_use]
+    pub fn retaining_groups(&self) -> Vec<RetainingGroup> {
+        self.observed.state.upgrade().map(|state| holds::retaining_groups(&state, now_ms())).unwrap_or_default()
     }
 
     /// Whether a group is known not to exist. That is not known while its coordinator is loading.

@@ -40,6 +40,7 @@ pub(crate) struct Round {
     last_records: HashMap<i64, LastRecord>,
     now_ms: i64,
     tombstones_held_from: Option<i64>,
+    needed_tombstones_from: i64,
     pool: DecompressionPool,
 }
 
@@ -76,6 +77,7 @@ impl Log {
             last_records: producers.collect(),
             now_ms,
             tombstones_held_from: self.compaction.tombstones_held_from(self.log_start_offset()),
+            needed_tombstones_from: i64::MAX,
             pool: DecompressionPool::default(),
         })
     }
@@ -142,6 +144,11 @@ impl Round {
         Self { pool: pool.clone(), ..self }
     }
 
+    /// Keeps the tombstones from `offset` on, however old they are.
+    pub(crate) fn keeping_tombstones_from(self, offset: i64) -> Self {
+        Self { needed_tombstones_from: offset, ..self }
+    }
+
     /// Runs the round: gives `swap_in` every cleaned group, in order. Answers the offset behind what was cleaned. The
     /// log is not held. Blocks.
     ///
@@ -163,7 +170,7 @@ impl Round {
             chunk_bytes: CHUNK_BYTES.min(self.pool.read_buffer_bytes()),
             decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
             pool: self.pool.clone(),
-            tombstones_held_from: self.tombstones_held_from,
+            tombstones_held_from: self.tombstones_held_from.unwrap_or(i64::MAX).min(self.needed_tombstones_from),
         };
         let mut context = Context { round: self, may_go_on };
         let mut cleaner = Cleaner::map_keys(settings, &sealed, &self.last_records, &mut context)?;

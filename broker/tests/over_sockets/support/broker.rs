@@ -23,8 +23,14 @@ pub(crate) struct TestBroker {
 }
 
 /// These tests compare the protocol with Kafka's, so they set Kafka's values where pillion's defaults differ.
-pub(crate) const KAFKA_DEFAULTS: [(&str, &str); 2] =
-    [("transaction.visibility", "all"), ("log.retention.basis", "timestamp")];
+pub(crate) const KAFKA_DEFAULTS: [(&str, &str); 6] = [
+    ("transaction.visibility", "all"),
+    ("log.retention.basis", "timestamp"),
+    ("log.retention.readers", "ignore"),
+    ("group.share.auto.offset.reset", "latest"),
+    ("group.share.redelivery.backoff.ms", "0"),
+    ("group.share.delivery.count.limit", "5"),
+];
 
 /// A configuration for tests: any free port, any free space.
 pub(crate) fn config(directory: &Path, settings: &[(&str, &str)]) -> BrokerConfig {

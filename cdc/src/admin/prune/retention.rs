@@ -4,7 +4,7 @@
 //! covers it and it has no open letter. It deletes nothing while dead letters can expire or cannot be read.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use pillion_client::{AclOperation, Client, ConfigResource};
 use pillion_trace_context::causes;
@@ -29,10 +29,20 @@ pub struct PruneReport {
     pub notes: Vec<String>,
 }
 
+/// The rows that are needed to publish their events again if the cluster loses them.
+#[derive(Debug, Clone, Copy)]
+pub struct NeededRows {
+    /// The time up to which a backup or the receivers have the events.
+    pub since_ms: i64,
+    /// The end of the sentence "old rows are kept because", with a fix.
+    pub reason: &'static str,
+}
+
 /// The allowance for the time between a row's insertion and its event's arrival in a backup.
 const PUBLISHING_TIME: Duration = Duration::from_secs(3600);
 
-/// Prunes the rows whose retention ended more than `backup_age` ago; `None` stands for a first backup that is missing.
+/// Prunes the rows whose retention ended more than `backup_age` ago; `None` stands for a first backup that is missing. It
+/// keeps those that were published within `unreceived_age`, which a subscription may not have received.
 /// `others` are the process's other connectors; of those that share a table, the longest retention applies.
 ///
 /// # Errors
@@ -41,10 +51,14 @@ pub async fn prune_expired(
     connector: &Connector,
     others: &[Arc<ConnectorConfig>],
     backup_age: Option<Duration>,
+    unreceived_age: Duration,
 ) -> Result<PruneReport, String> {
     let readers = readers(connector, others).await?;
     let retention = readers.iter().filter_map(|it| it.outbox_retention).max().unwrap_or(Duration::MAX);
-    let older_than = retention.saturating_add(backup_age.unwrap_or_default());
+    // The rows are selected by their age, which grows while they are pruned.
+    let unreceived_age = unreceived_age + unreceived_age.min(PUBLISHING_TIME);
+    let older_than = retention.saturating_add(backup_age.unwrap_or_default()).max(unreceived_age);
+    let pruned_until = SystemTime::now() - (older_than - retention);
     let options = PruneOptions { older_than, batch: 5000, wait: CATCH_UP_TIMEOUT, dry_run: false };
     let mark = connector.status.progress().mark();
     let (control, mut rule) = prepare(connector, &options).await.map_err(text)?;
@@ -72,6 +86,9 @@ pub async fn prune_expired(
     holds.add_unproven_rows(&client).await.map_err(text)?;
     let notes = holds.into_notes();
     let pruned = prune_tables(&control, connector, &rule, &options).await;
+    if pruned.is_ok() && backup_age.is_some() {
+        connector.status.set_pruned_until(pruned_until);
+    }
     // A row that is still kept needs its letter as the evidence that it was dismissed.
     if pruned.is_ok() && notes.is_empty() {
         erase_closed_letters(&client, connector, others).await;
@@ -94,9 +111,6 @@ async fn erase_closed_letters(client: &Client, config: &ConnectorConfig, others:
 /// cannot be read, it fails if the user has named one and does not force it. Otherwise it continues with a note, and keeps
 /// the rows that a letter could not replace.
 ///
-/// `backup_ms` is the time up to which the newest backup has the connector's events, if the broker takes backups. A restore
-/// needs the later rows.
-///
 /// # Errors
 /// The cause and its fix.
 pub async fn prune_on_request(
@@ -105,14 +119,13 @@ pub async fn prune_on_request(
     options: &PruneOptions,
     has_cluster: bool,
     is_forced: bool,
-    backup_ms: Option<i64>,
+    needed: Option<NeededRows>,
 ) -> Result<PruneReport, String> {
     let (control, mut rule) = prepare(connector, options).await.map_err(text)?;
     let mut holds = Holds::new(&control, connector, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
-    if let Some(backup_ms) = backup_ms {
-        let limit_ms = (backup_ms - options.older_than.min(PUBLISHING_TIME).as_millis() as i64).max(0);
-        let reason = "the newest backup may lack their events. Run `pillion backup now`, which reports any error";
+    if let Some(NeededRows { since_ms, reason }) = needed {
+        let limit_ms = (since_ms - options.older_than.min(PUBLISHING_TIME).as_millis() as i64).max(0);
         holds.add(&format!("{ROW_TIME} < to_timestamp({limit_ms} / 1000.0)"), reason.to_owned()).await.map_err(text)?;
     }
     let mut notes = Vec::new();

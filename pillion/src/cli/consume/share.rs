@@ -108,7 +108,7 @@ fn warn_of_redelivery(error: ClientError) -> Result<()> {
     Ok(())
 }
 
-/// Explains why a new group prints none of the existing records, unlike `pillion consume` without a share group.
+/// Explains why a new group may print none of the existing records, unlike `pillion consume` without a share group.
 async fn explain_start(client: &Client, group: &str) {
     let admin = client.admin();
     let settings = admin.group_settings(group).await.unwrap_or_default();
@@ -116,7 +116,7 @@ async fn explain_start(client: &Client, group: &str) {
     if is_default && admin.share_group_offsets(group).await.is_ok_and(|offsets| offsets.is_empty()) {
         let _ = writeln!(
             std::io::stderr(),
-            "note: a new share group reads only new records. To include existing ones, stop this command and run \
+            "note: if another share group reads a topic, a new one gets only new records. To include existing ones, stop this command and run \
              `pillion group reset-offsets {group} --topic TOPIC --to start --execute`"
         );
     }

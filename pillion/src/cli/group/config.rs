@@ -15,7 +15,7 @@ use crate::cli::topic::{assignment, explain_durations};
 #[command(after_help = "\
 Examples:
   pillion group config workers
-  pillion group config workers --set share.auto.offset.reset=earliest
+  pillion group config workers --set share.redelivery.backoff.ms=5000
   pillion group config billing --unset consumer.session.timeout.ms
 
 The group does not have to exist, so it can be configured before its first member joins.")]

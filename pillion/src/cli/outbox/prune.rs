@@ -7,8 +7,9 @@ use anyhow::{Context, Result};
 use clap::Args;
 use pillion_backup::{Selection, Store, histories};
 use pillion_cdc::admin::outbox_only;
-use pillion_cdc::admin::prune::retention::prune_on_request;
+use pillion_cdc::admin::prune::retention::{NeededRows, prune_on_request};
 use pillion_cdc::admin::prune::{PruneOptions, Pruned};
+use pillion_cdc::subscription::ReceivedUntil;
 use serde_json::{Value, json};
 
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
@@ -29,7 +30,8 @@ Examples:
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
 is deleted while the connector lags, or while configured brokers cannot be read. The rows of open
 or expired dead letters and of a recorded gap are kept, and so are those that another slot or
-polling connector has not reached. So are those that the newest backup may lack. Unlike
+polling connector has not reached. So are those that the newest backup may lack. Without
+backups, nothing is deleted while a configured subscription cannot catch up. Unlike
 outbox.retention.ms, this also deletes rows that the connector skipped or never received, so run
 `pillion outbox audit` first. A row's age comes from table.field.event.timestamp, the column
 created_at, or its commit time (track_commit_timestamp).
@@ -106,14 +108,14 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         let database = one.config.postgres.to_string();
         let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
         let others = Vec::from_iter(others.map(|it| &it.config));
-        let backup_ms = if flags.force { None } else { backed_up_ms(&flags.connectors, one).await? };
+        let needed = if flags.force { None } else { needed_rows(flags, one).await? };
         let pruned = prune_on_request(
             &pillion_cdc::Connector::new(one.config.clone()),
             &others,
             options,
             has_cluster,
             flags.force,
-            backup_ms,
+            needed,
         )
         .await;
         let report = match pruned.map_err(anyhow::Error::msg) {
@@ -132,6 +134,21 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
         }
     }
     Ok(())
+}
+
+/// The rows that the newest backup lacks or, without backups, those that a configured subscription has not received.
+async fn needed_rows(flags: &Prune, one: &Chosen) -> Result<Option<NeededRows>> {
+    if let Some(since_ms) = backed_up_ms(&flags.connectors, one).await? {
+        let reason = "the newest backup may lack their events. Run `pillion backup now`, which reports any error";
+        return Ok(Some(NeededRows { since_ms, reason }));
+    }
+    for subscription in flags.connectors.all_subscriptions()? {
+        if ReceivedUntil::default().update(&subscription, flags.wait).await.is_none() {
+            let reason = "a subscription may not have received their events. Check `pillion subscription status`, or pass --force";
+            return Ok(Some(NeededRows { since_ms: 0, reason }));
+        }
+    }
+    Ok(None)
 }
 
 /// The time up to which the newest backup has the connector's events, which is 0 before the first backup.

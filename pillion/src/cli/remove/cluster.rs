@@ -7,6 +7,7 @@ use anyhow::Result;
 use pillion_cdc::SourceName;
 use pillion_cdc::admin::letters::{Letter, LetterId, LetterState, Resolver, scan_with_states};
 use pillion_cdc::removal::{Object, Plan};
+use pillion_cdc::subscription::RETAINED_TOPICS;
 use pillion_client::{Client, ErrorCode};
 
 use crate::cli::cluster::Cluster;
@@ -42,10 +43,14 @@ impl ClusterRemoval {
         };
         let mut found = Self::default();
         if let Some(group) = subscription.map(|name| format!("pillion-subscription-{name}")) {
-            found.group = match client.admin().group_offsets(&group).await {
-                Err(error) if error.error_code() == Some(ErrorCode::GroupIdNotFound) => None,
-                offsets => (!offsets?.is_empty()).then_some(group),
+            let has_offsets = match client.admin().group_offsets(&group).await {
+                Err(error) if error.error_code() == Some(ErrorCode::GroupIdNotFound) => false,
+                offsets => !offsets?.is_empty(),
             };
+            // Other clusters may have no settings for groups.
+            let settings = client.admin().group_settings(&group).await.unwrap_or_default();
+            let holds_topics = settings.iter().any(|setting| setting.is_set && setting.name == RETAINED_TOPICS);
+            found.group = (has_offsets || holds_topics).then_some(group);
         }
         if let Some(source) = source {
             let suffix = format!("{}-{}", source.system_id, source.slot);

@@ -117,6 +117,7 @@ impl Layers {
         self.problems.extend(translation.problems);
         self.warnings.extend(translation.warnings);
         self.initial_topics = topics;
+        self.keep_kafkas_retention(Origin::Environment(KAFKA_ENVIRONMENT.to_owned()));
         let advertised = self.said.plain.get(ADVERTISED_LISTENERS).map(|setting| setting.value.as_str());
         for (key, value) in variables.defaults(self.has(LISTENERS), advertised) {
             // The file in pillion's image names the image's own directory, which must not hide a volume of Kafka's.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use regex_lite::Regex;
 use uuid::Uuid;
 
 use super::super::modern::cluster::{Cluster, Timing, TopicShape};
@@ -13,6 +14,8 @@ use crate::metadata::catalogue::{GroupConfigs, Topics};
 pub(crate) struct BrokerCluster {
     pub(crate) topics: Arc<Topics>,
     pub(crate) group_configs: Arc<GroupConfigs>,
+    /// `log.retention.readers=wait`.
+    pub(crate) waits_for_readers: bool,
 }
 
 impl std::fmt::Debug for BrokerCluster {
@@ -32,6 +35,10 @@ impl Cluster for BrokerCluster {
 
     fn topic_name(&self, id: Uuid) -> Option<Arc<str>> {
         self.topics.snapshot().by_id(&id).map(|topic| Arc::clone(&topic.name))
+    }
+
+    fn retained_topics(&self, group_id: &str) -> Option<Regex> {
+        self.waits_for_readers.then(|| self.group_configs.get(group_id).retained_topics())?
     }
 
     fn timing(&self, group_id: &str, kind: Kind, defaults: Timing) -> Timing {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use regex_lite::Regex;
 use uuid::Uuid;
 
 use super::record::Kind;
@@ -30,6 +31,9 @@ pub(crate) trait Cluster: std::fmt::Debug + Send + Sync {
     fn topic(&self, name: &str) -> Option<TopicShape>;
 
     fn topic_name(&self, id: Uuid) -> Option<Arc<str>>;
+
+    /// The topics in which a group's offsets never expire.
+    fn retained_topics(&self, group_id: &str) -> Option<Regex>;
 
     /// The broker's `defaults`, overridden by the group's configs.
     fn timing(&self, group_id: &str, kind: Kind, defaults: Timing) -> Timing;

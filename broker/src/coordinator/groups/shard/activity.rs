@@ -43,6 +43,11 @@ impl GroupShard {
         readings
     }
 
+    /// Whether consumers have ever joined a group, and have not only committed to it.
+    pub(crate) fn has_had_members(&self, group_id: &str) -> bool {
+        self.group(group_id).is_some_and(|group| !group.list().protocol_type.is_empty())
+    }
+
     /// The classic and consumer groups that have committed in a topic, or whose members subscribe to it.
     pub(crate) fn consumers_of(&self, topic: &str) -> Vec<Arc<str>> {
         let consumes = |id: &&Arc<str>| {

@@ -1,4 +1,5 @@
-//! `offsets.retention.minutes`: old offsets go, and with its last offset an empty group.
+//! `offsets.retention.minutes`: old offsets go, and with its last offset an empty group. A permanent reader and its
+//! offsets in the retained topics stay.
 
 use std::sync::Arc;
 
@@ -66,8 +67,12 @@ impl GroupShard {
         let Some(retention) = scheduled.group.retention() else { return };
         let retention_ms = i64::try_from(self.limits.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         let mut records = Vec::new();
-        let mut are_all_over = !self.offsets.are_pending(group_id);
+        let retained = self.limits.cluster.retained_topics(group_id);
+        let mut are_all_over = retained.is_none() && !self.offsets.are_pending(group_id);
         for (topic, partitions) in self.offsets.of_group(group_id) {
+            if retained.as_ref().is_some_and(|pattern| pattern.is_match(topic)) {
+                continue;
+            }
             for (partition, placed) in partitions {
                 let is_pending = self.offsets.is_pending(group_id, topic, *partition);
                 if !is_pending && retention.is_over(topic, &placed.committed, now.wall_ms, retention_ms) {

@@ -62,6 +62,10 @@ impl Cluster for TestCluster {
         self.0.lock().1.iter().find(|(_, topic)| topic.id == id).map(|(name, _)| Arc::clone(name))
     }
 
+    fn retained_topics(&self, _: &str) -> Option<regex_lite::Regex> {
+        None
+    }
+
     fn timing(&self, _: &str, _: Kind, defaults: Timing) -> Timing {
         defaults
     }

@@ -253,13 +253,17 @@ impl Node {
     pub(super) fn maintain(&self) {
         let _ = self.partition.write_checkpoint();
         self.settle();
-        let is_due = self.partition.cleanable(now_ms()).is_some();
+        let is_due = self.partition.cleanable(crate::partition::NO_HOLD, now_ms()).is_some();
         if is_due {
             self.partition.expect_compaction();
         }
         if self.write_checkpoints().is_ok() {
             let _ = self.partition.remove_segments(0);
-            let _ = is_due && self.partition.compact(1 << 14, now_ms(), &AtomicBool::new(false)).is_ok();
+            let _ = is_due
+                && self
+                    .partition
+                    .compact(1 << 14, crate::partition::CompactionHold::NONE, now_ms(), &AtomicBool::new(false))
+                    .is_ok();
         }
         self.settle();
     }

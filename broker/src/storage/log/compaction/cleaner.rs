@@ -51,8 +51,8 @@ pub(crate) struct RoundSettings {
     pub(crate) decompressed_bytes_max: usize,
     /// The memory for batches and codecs.
     pub(crate) pool: DecompressionPool,
-    /// The offset from which tombstones stay because an earlier round kept a batch whole.
-    pub(crate) tombstones_held_from: Option<i64>,
+    /// The offset from which tombstones stay, because a reader needs them or an earlier round kept a batch whole.
+    pub(crate) tombstones_held_from: i64,
 }
 
 /// What a round asks of the log, and tells its owner.
@@ -182,7 +182,8 @@ impl<'a> Cleaner<'a> {
                     Err(error) => {
                         too_large_only(error, segment, &batch)?;
                         self.statistics.kept_whole_until = Some(batch.header.next_offset());
-                        self.settings.tombstones_held_from.get_or_insert(self.settings.first_dirty_offset);
+                        let held_from = &mut self.settings.tombstones_held_from;
+                        *held_from = self.settings.first_dirty_offset.min(*held_from);
                     }
                 }
                 // Delete horizons make batches a little larger, and Kafka's positions in a segment are int32.
@@ -206,7 +207,7 @@ impl<'a> Cleaner<'a> {
             return Ok(true);
         }
         let expired = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.settings.now_ms);
-        let held_from = self.settings.tombstones_held_from.unwrap_or(i64::MAX);
+        let held_from = self.settings.tombstones_held_from;
         let (mut removed, mut without_key) = (0, 0);
         let retain = |record: &RecordSummary, key: Option<KeyHash>| {
             if header.is_control() || record.offset >= self.end_offset {

@@ -10,7 +10,8 @@ use crate::storage::log::segment::Segment;
 impl Segments {
     /// Where the log should start by `retention.ms` and `retention.bytes`; its start when nothing is to go. Only
     /// segments wholly below `high_watermark` go.
-    pub(crate) fn retained_from(&self, config: &LogConfig, high_watermark: i64, now_ms: i64) -> i64 {
+    /// Only the size limit removes a segment that reaches beyond `held_from`.
+    pub(crate) fn retained_from(&self, config: &LogConfig, high_watermark: i64, held_from: i64, now_ms: i64) -> i64 {
         if !config.delete {
             return self.log_start_offset;
         }
@@ -24,7 +25,8 @@ impl Segments {
             // A segment without timestamps never keeps a later one from expiring.
             let is_ageless = segment.max_timestamp < 0;
             let is_old = |written_ms: i64| now_ms.saturating_sub(written_ms) > config.retention_ms;
-            let expired = config.retention_ms >= 0 && self.retention_start_ms(segment, config).is_some_and(is_old);
+            let may_expire = config.retention_ms >= 0 && next <= held_from;
+            let expired = may_expire && self.retention_start_ms(segment, config).is_some_and(is_old);
             let surplus = excess > 0 && excess >= segment.size;
             if next > high_watermark || !(expired || surplus || is_ageless) {
                 break;

@@ -16,6 +16,7 @@ impl Simulation {
         let start = self.broker.log.segments().retained_from(
             self.broker.log.config(),
             self.broker.high_watermark.offset,
+            i64::MAX,
             self.broker.now_ms,
         );
         self.check_retention(start);

@@ -73,7 +73,7 @@ impl History {
             chunk_bytes: cleaning.chunk_bytes,
             decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
             pool: DecompressionPool::of(cleaning.pool_bytes),
-            tombstones_held_from: self.tombstones_held_from,
+            tombstones_held_from: self.tombstones_held_from.unwrap_or(i64::MAX),
         }
     }
 
