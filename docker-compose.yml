@@ -76,7 +76,8 @@ x-service-may-start: &service-may-start
 # Each stateful service has its own database server.
 x-database: &database
   image: postgres:17.10
-  command: [postgres, -c, wal_level=logical] # the outbox connector needs logical replication
+  # Logical replication, the commit times for a recovery, and a limit on the WAL that a stopped connector retains.
+  command: [postgres, -c, wal_level=logical, -c, track_commit_timestamp=on, -c, max_slot_wal_keep_size=5GB]
   mem_limit: 512m
   cpu_shares: *service-cpu-shares
   environment: &database-environment

@@ -49,9 +49,10 @@ pub use backoff::Backoff;
 pub use capture::{CaptureOptions, TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
 pub use catalog::Source;
 pub use config::{
-    Autocreate, ConfigError, ConnectorConfig, Converters, DEFAULT_BOOTSTRAP, DebeziumOutbox, Delivery, Deployment,
-    GivenKeys, KafkaOptions, OnError, OnFailure, RecoveryOptions, ScheduleOptions, SnapshotMode, SourceMode,
-    SourceOptions, TopicCreation, TopicCreationError, TopicSettings, connector_settings,
+    Autocreate, ConfigError, ConnectorConfig, Converters, DEFAULT_BOOTSTRAP, DEFAULT_EVENT_BYTES, DebeziumOutbox,
+    Delivery, Deployment, EVENT_BYTES_MAX, EVENT_OVERHEAD, GivenKeys, KafkaOptions, OnError, OnFailure,
+    RecoveryOptions, ScheduleOptions, SnapshotMode, SourceMode, SourceOptions, TopicCreation, TopicCreationError,
+    TopicSettings, connector_settings,
 };
 pub use connector::renaming::{former_connector, introduce};
 pub use connector::{ConnectorError, RowPosition, recovery};

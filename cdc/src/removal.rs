@@ -19,7 +19,9 @@ use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
 use crate::progress::SourceName;
-use crate::setup::notes::{DatabaseNote, can_use_notes, notes_beside, notes_table, shared_notes_table};
+use crate::setup::notes::{
+    DatabaseNote, can_use_notes, given_up_prefix, notes_beside, notes_table, shared_notes_table,
+};
 use crate::setup::schemas::is_managed_schema;
 use crate::setup::{LOCK, sending};
 use crate::source::polling::identity::{identify, streamed_system_id};
@@ -328,7 +330,11 @@ impl Removal {
             return self.add_table(notes).await;
         }
         let names = [DatabaseNote::Claim, DatabaseNote::EventsWithoutRows].map(|note| literal(&note.name(slot)));
-        self.plan.statements.push(format!("DELETE FROM {notes} WHERE name IN ({});", names.join(", ")));
+        self.plan.statements.push(format!(
+            "DELETE FROM {notes} WHERE name IN ({}) OR starts_with(name, {});",
+            names.join(", "),
+            literal(&given_up_prefix(slot))
+        ));
         Ok(())
     }
 

@@ -14,7 +14,8 @@
 # It is a native sidecar (an init container with restartPolicy Always, Kubernetes 1.29 or later): it starts before the
 # service, stops after it, and is restarted independently. The service may start before the broker, so its Kafka client
 # must retry.
-# PostgreSQL must run with wal_level=logical; `pillion doctor` checks the rest of the setup.
+# PostgreSQL must run with wal_level=logical, track_commit_timestamp=on and a max_slot_wal_keep_size that fits its disk.
+# `pillion doctor` checks the rest of the setup.
 #
 # Keep one replica, because the volume holds one broker's log. In any further pod, pillion only responds to probes, so it
 # cannot take the slot or the backups over. Pod 0 publishes that pod's events, but that pod's Kafka clients have no broker.

@@ -50,7 +50,7 @@ x-pillion: &pillion
 services:
   postgres:
     image: postgres:17.10
-    command: [postgres, -c, wal_level=logical]
+    command: [postgres, -c, wal_level=logical, -c, track_commit_timestamp=on, -c, max_slot_wal_keep_size=5GB]
     environment: { POSTGRES_USER: shop, POSTGRES_PASSWORD: shop }
     configs:
       - { source: databases, target: /docker-entrypoint-initdb.d/databases.sql }

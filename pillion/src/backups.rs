@@ -125,6 +125,7 @@ impl Prepared {
     ) -> Result<(Arc<Slots>, Option<Backups>)> {
         if let Some(restored) = self.restored.take() {
             restored.check_ownership(&self.databases, connectors, self.store.as_ref()).await?;
+            restored.require_newest(connectors, self.store.as_ref()).await?;
             restored.resume(broker, &self.directory, connectors).await?;
         }
         let slots = Arc::new(Slots::new(&self.config, connectors, Some(broker.backup_source()), self.state.clone()));

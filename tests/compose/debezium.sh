@@ -42,7 +42,7 @@ cat >"$folder/database.yaml" <<YAML
 services:
   postgres:
     image: postgres:17.10
-    command: postgres -c wal_level=logical
+    command: postgres -c wal_level=logical -c track_commit_timestamp=on
     environment: {POSTGRES_PASSWORD: test}
 YAML
 umask 022

@@ -16,7 +16,7 @@ class Postgres:
             echo {self.password} >/data/password
             initdb -D /data/postgres -U postgres -E UTF8 --no-sync --auth=scram-sha-256 --pwfile=/data/password
             echo 'host all all all scram-sha-256' >>/data/postgres/pg_hba.conf
-            postgres -D /data/postgres -h '*' -k '' --wal_level=logical --max_slot_wal_keep_size=1GB &
+            postgres -D /data/postgres -h '*' -k '' --wal_level=logical --track_commit_timestamp=on --max_slot_wal_keep_size=1GB &
             wait
         """
         self.container = namespace.start_pod("postgres", POSTGRES_IMAGE, ["sh", "-ec", script], POSTGRES_USER)

@@ -51,7 +51,8 @@ class Node(Program):
     def __init__(self, home, etcd, version, dynamic):
         self.api, self.address = addresses(2)
         self.data, self.binaries = home / "data", Path(f"/usr/lib/postgresql/{version}/bin")
-        parameters = {"wal_level": "logical", "fsync": "off", "unix_socket_directories": ""}
+        parameters = {"wal_level": "logical", "track_commit_timestamp": "on"}
+        parameters |= {"fsync": "off", "unix_socket_directories": ""}
         if version == 18:
             parameters |= {"sync_replication_slots": "on", "hot_standby_feedback": "on"}
             if not self.binaries.exists():

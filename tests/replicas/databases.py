@@ -12,7 +12,10 @@ from network import Host, Network
 from postgres import Writer
 
 # No fault drops the page cache, so syncs would only cost time.
-SETTINGS = "listen_addresses=* unix_socket_directories= wal_level=logical fsync=off shared_buffers=16MB autovacuum=off"
+SETTINGS = (
+    "listen_addresses=* unix_socket_directories= wal_level=logical track_commit_timestamp=on fsync=off "
+    "shared_buffers=16MB autovacuum=off"
+)
 SETTINGS += " dynamic_shared_memory_type=mmap wal_keep_size=64MB wal_retrieve_retry_interval=200ms io_method=sync"
 SETTINGS += " synchronized_standby_slots=standby primary_slot_name=standby hot_standby_feedback=on"
 SETTINGS += " sync_replication_slots=on wal_receiver_status_interval=1"

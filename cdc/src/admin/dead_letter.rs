@@ -17,10 +17,11 @@ use thiserror::Error;
 use tokio_postgres::error::SqlState;
 
 use crate::catalog::{Catalog, OutboxTable};
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::profile::REPLAY;
 use crate::postgres::quoting::{identifier, literal};
-use crate::postgres::{Client, Control, ControlError, TableName};
+use crate::postgres::{Client, Control, ControlError, Lsn, TableName};
+use crate::preflight::slot_state;
 use crate::progress::SourceName;
 use crate::setup::notes::{notes_table, readable_notes};
 use crate::setup::own_schema::{prepare_notes, setup_advice};
@@ -213,6 +214,17 @@ impl<'a> RowWriter<'a> {
         let transaction = client.query_one("select txid_current()", &[]).await?.try_get(0)?;
         let id = letter.row.as_ref().and_then(|row| row.get(&config.router.event_id)?.as_str());
         Ok((is_replaced, Attempt { transaction, row: id.filter(|id| id.len() <= 1024).map(str::to_owned) }))
+    }
+
+    /// Whether the letter's row is missing from a database that has had a failover or a restore which no recovery has followed.
+    pub(super) async fn may_be_undone(&self) -> Result<bool, WriteBackError> {
+        if self.config.source_options.mode == SourceMode::Polling
+            || self.stored(&self.config.router.event_id).await.is_some()
+        {
+            return Ok(false);
+        }
+        let has_slot = slot_state(&self.control, &self.config.slot).await?.is_some_and(|slot| !slot.is_lost());
+        Ok(!has_slot || self.letter.commit_lsn.parse::<Lsn>().ok() > Some(self.control.server_lsn().await?))
     }
 
     /// Whether a transaction with this receipt has committed.

@@ -19,8 +19,8 @@ use crate::source::polling::identity;
 /// One look at an outbox.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Health {
-    /// How far the server's log reaches.
-    pub server: Lsn,
+    /// The end of the server's WAL, unless the server does not report it.
+    pub server: Option<Lsn>,
     /// The slot; None where there is none.
     pub slot: Option<SlotHealth>,
     /// With `source.mode=polling`, which needs no slot, what there is instead.
@@ -82,9 +82,14 @@ pub struct TableHealth {
 /// [`ControlError`] when the database cannot be asked; a cluster that cannot be is in the result.
 pub async fn health(config: &ConnectorConfig) -> Result<Health, ControlError> {
     let control = Control::connect(&config.postgres).await?;
-    let server = control.server_lsn().await?;
-    let slot = match preflight::slot_state(&control, &config.slot).await? {
-        Some(state) => Some(slot_health(&control, &config.slot, server, state).await?),
+    let state = preflight::slot_state(&control, &config.slot).await?;
+    let server = match control.server_lsn().await {
+        // Some hosts refuse the WAL functions unless logical replication is on.
+        Err(_) if state.is_none() => None,
+        server => Some(server?),
+    };
+    let slot = match state.zip(server) {
+        Some((state, server)) => Some(slot_health(&control, &config.slot, server, state).await?),
         None => None,
     };
     let (catalog, mut tables);

@@ -6,6 +6,7 @@ pub mod coverage;
 pub mod dead_letter;
 pub mod destinations;
 pub mod doctor;
+pub mod give_up;
 pub mod health;
 mod holder;
 pub mod letters;

@@ -1,7 +1,7 @@
-//! Finds outbox rows that no connector would publish after `pillion setup`.
+//! Finds an outbox that has left a connector's settings, and whose rows nothing would publish after `pillion setup`.
 
-use crate::catalog::{Catalog, Selector};
-use crate::config::{ConnectorConfig, SnapshotMode};
+use crate::catalog::Selector;
+use crate::config::ConnectorConfig;
 use crate::connector::renaming;
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Control, ControlError, TableName};
@@ -23,54 +23,12 @@ pub async fn skipped_rows(config: &ConnectorConfig) -> Result<Option<String>, Co
         return Ok(None);
     }
     let control = Control::connect(&config.postgres).await?;
-    // The connector notices a lost slot by itself.
     if slot_state(&control, &config.slot).await?.is_some() || slot_made_at(&control, &config.source()).await?.is_some()
     {
         in_removed_table(&control, config).await
-    } else if config.source_options.snapshot == SnapshotMode::Never {
-        before_first_slot(&control, config).await
     } else {
         Ok(None)
     }
-}
-
-/// The outbox tables that already have rows, and that the publication of an existing slot lacks. Adding such a table to
-/// the publication does not publish those rows.
-///
-/// # Errors
-/// When the database cannot be queried.
-pub async fn joining_tables_with_rows(config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
-    let control = Control::connect(&config.postgres).await?;
-    let mut names = Vec::new();
-    if config.capture.is_enabled() || slot_state(&control, &config.slot).await?.is_none() {
-        return Ok(names);
-    }
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
-    // A missing publication makes the slot unreadable, which the connector handles as a gap.
-    if catalog.publication.is_none() {
-        return Ok(names);
-    }
-    for member in catalog.members().filter(|member| member.published.is_none() && member.is_readable) {
-        let query = format!("SELECT FROM ONLY {} LIMIT 1", member.name.quoted());
-        if !control.client().query(&query, &[]).await?.is_empty() {
-            names.push(member.name.to_string());
-        }
-    }
-    Ok(names)
-}
-
-async fn before_first_slot(control: &Control, config: &ConnectorConfig) -> Result<Option<String>, ControlError> {
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
-    for table in catalog.tables.iter().filter(|table| table.root().is_readable).map(|table| table.name()) {
-        if !control.client().query(&format!("SELECT FROM {} LIMIT 1", table.quoted()), &[]).await?.is_empty() {
-            return Ok(Some(format!(
-                "{table} already has events, which the new slot {} would skip. To publish them, set the connector's \
-                 snapshot = \"initial\". To skip them, run this command once with --set adopt.slot=true",
-                config.slot
-            )));
-        }
-    }
-    Ok(None)
 }
 
 async fn in_removed_table(control: &Control, config: &ConnectorConfig) -> Result<Option<String>, ControlError> {

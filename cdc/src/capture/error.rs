@@ -62,12 +62,10 @@ pub(crate) enum ChangeError {
     Value(#[from] ValueError),
     #[error(transparent)]
     Avro(#[from] MismatchError),
-    #[error(
-        "a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes. {SIZE_LIMITS}"
-    )]
+    #[error("a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes. {SIZE_LIMITS}")]
     TooLarge { column: String, bytes: usize },
     #[error(
-        "with column {column:?}, the encoded record is larger than {limit} bytes; raise max.row.bytes and the topic's max.message.bytes, or truncate or exclude the column. {SIZE_LIMITS}"
+        "with column {column:?}, the encoded record is larger than {limit} bytes. {SIZE_LIMITS}. Otherwise truncate or exclude the column"
     )]
     RecordTooLarge { column: String, limit: usize },
     #[error("column {0:?} is not valid text in the database's encoding; correct the row, or exclude the column")]

@@ -1,6 +1,6 @@
 //! Everything about a table's records that can be computed before its first row: topic, key, columns and templates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -343,5 +343,23 @@ impl CaptureOptions {
             }
         }
         errors
+    }
+
+    /// The topics in which compaction keeps every row of these tables: each has one table, whose key is unique, and gets no
+    /// record without a key.
+    pub(crate) fn compactable_topics(&self, tables: &[CapturedTable]) -> BTreeSet<String> {
+        if self.keyless_truncate_fix().is_some() {
+            return BTreeSet::new();
+        }
+        let (options, mut topics) = (Arc::new(self.clone()), BTreeMap::new());
+        for table in tables {
+            let described = Table { name: &table.name, relation: &describe(table), details: &table.details };
+            let is_unique = Layout::new(&options, "", &described).is_ok_and(|layout| layout.has_unique_key());
+            topics
+                .entry(self.topic(&table.name))
+                .and_modify(|is_compactable| *is_compactable = false)
+                .or_insert(is_unique);
+        }
+        topics.into_iter().filter_map(|(topic, is_compactable)| is_compactable.then_some(topic)).collect()
     }
 }

@@ -148,8 +148,6 @@ pub(crate) struct TruncatedTopic {
     pub(crate) partitions: usize,
     pub(crate) is_compacted: bool,
     pub(crate) has_key: bool,
-    /// Whether a resynchronization would publish a delete for every row that the table had.
-    pub(crate) can_delete_all: bool,
 }
 
 impl Default for CaptureOptions {
@@ -227,6 +225,7 @@ impl CaptureOptions {
 
     fn set_preset(&mut self, is_readable: bool) -> Result<(), OptionError> {
         self.is_readable = is_readable;
+        self.types.names_infinity = is_readable;
         for ((name, debezium, readable), is_explicit) in PRESET_MODES.into_iter().zip(self.explicit_modes) {
             if let Some(row) = SETTINGS.find(name).filter(|_| !is_explicit) {
                 set_option(row, self, if is_readable { readable } else { debezium })?;
@@ -360,15 +359,13 @@ impl CaptureOptions {
     /// The number of partitions, from the first, that get a truncate's record. With none, the rows get deletes instead.
     ///
     /// A sink takes each such record for a truncate of the whole table, and reads partitions in any order. The record is
-    /// therefore safe only in the partition that has all of the table's records. It goes to several only if deletes would
-    /// leave rows in the consumers' copies.
+    /// therefore safe only in the partition that has all of the table's records.
     pub(crate) fn truncated_partitions(&self, topic: TruncatedTopic) -> usize {
         match topic {
             _ if self.truncates_every_partition => topic.partitions,
             TruncatedTopic { is_compacted: true, .. } => 0,
             TruncatedTopic { partitions: 1, .. } | TruncatedTopic { has_key: false, .. } => 1,
-            TruncatedTopic { can_delete_all: true, .. } => 0,
-            TruncatedTopic { partitions, .. } => partitions,
+            TruncatedTopic { .. } => 0,
         }
     }
 

@@ -252,11 +252,6 @@ impl Layout {
         let renamed = self.value_edits.name(&field).filter(|_| self.options.flatten.is_enabled);
         renamed.map(str::to_owned).unwrap_or(field)
     }
-
-    /// The position of each column, by the name of its field.
-    pub(crate) fn field_positions(&self) -> BTreeMap<String, usize> {
-        (0..self.columns.len()).map(|index| (self.field_name(index), index)).collect()
-    }
 }
 
 /// The members of a JSON object; `Some(None)` for null.

@@ -126,12 +126,12 @@ impl ConnectorConfig {
         options
     }
 
-    fn is_given(&self, key: &str) -> bool {
+    pub(crate) fn is_given(&self, key: &str) -> bool {
         self.given.0.contains(key)
     }
 
     /// The converters that neither the connector's Debezium file nor a setting names, as a sentence.
-    pub fn unknown_converters(&self) -> Option<String> {
+    pub(crate) fn unknown_converters(&self) -> Option<String> {
         self.debezium.as_ref()?;
         let keys = Vec::from_iter(["key.converter", "value.converter"].into_iter().filter(|key| !self.is_given(key)));
         let effect = "Pillion writes plain text, but Debezium's usual default is JSON with schemas";

@@ -20,6 +20,7 @@ impl ConnectorConfig {
                 *limit = share.min(*limit);
             }
         }
+        self.make_room_for_events();
     }
 
     /// The producer's memory, and so the largest record: for the records in flight, or for one row that is larger.

@@ -14,6 +14,7 @@ use crate::router::{OptionError, Router, RouterOptions, TopicRouteError};
 
 mod debezium;
 mod deployment;
+mod event_size;
 mod kafka;
 mod kind;
 mod memory;
@@ -28,6 +29,7 @@ mod topic_creation;
 
 pub use debezium::{Autocreate, Converters, DebeziumOutbox};
 pub use deployment::Deployment;
+pub use event_size::{DEFAULT_EVENT_BYTES, EVENT_BYTES_MAX, EVENT_OVERHEAD};
 pub use kafka::KafkaOptions;
 pub use recovery::RecoveryOptions;
 use rows::SETTINGS;
@@ -49,13 +51,22 @@ pub enum Delivery {
 /// What happens to a row no record can be made of, or that the broker refuses for good (`on.error`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnError {
-    /// The connector stops with reason, position and id. Rows before it are published, none after.
+    /// The connector waits at an outbox row until it is corrected or given up. What cannot be corrected becomes a dead letter.
     #[default]
+    Wait,
+    /// The connector also waits at what cannot be corrected.
     Stop,
     /// It is left out, with one warning for each.
     Skip,
     /// It goes to a topic of its own, with the reason and where it stood.
     DeadLetter,
+}
+
+impl OnError {
+    /// Whether a connector writes dead letters without a person's request.
+    pub(crate) fn writes_dead_letters(self) -> bool {
+        matches!(self, Self::Wait | Self::DeadLetter)
+    }
 }
 
 /// What a process does when one of its connectors fails with a fatal error (`on.failure`).
@@ -152,6 +163,8 @@ pub struct ConnectorConfig {
     /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
     /// unless told otherwise.
     pub row_bytes_max: usize,
+    /// `max.event.bytes`: the largest event that pillion's own tables accept.
+    pub event_bytes_max: usize,
 }
 
 /// The names of all options that were set on the connector, without salts. They distinguish a given value from a default.
@@ -235,6 +248,7 @@ impl ConnectorConfig {
             bytes_in_flight_max: 0,
             commit_interval: Duration::ZERO,
             row_bytes_max: 0,
+            event_bytes_max: 0,
         });
         ConnectorConfig { bootstrap_servers, ..defaults }
     }
@@ -247,6 +261,7 @@ impl ConnectorConfig {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         self.set_option(name, value)?;
         self.given.0.insert(CaptureOptions::redacted_key(name).into_owned());
+        self.make_room_for_events();
         Ok(())
     }
 
@@ -313,6 +328,15 @@ impl ConnectorConfig {
         let reason = "on.gap=recover needs the stored progress of exactly-once";
         let asks_for_recovery = self.recovery.is_automatic && self.given.0.contains("on.gap");
         require(!asks_for_recovery || self.recovers(), "delivery", &"at-least-once", reason);
+        if let Some(unknown) = self.unknown_converters().filter(|_| self.takes_slot_over()) {
+            let name = if self.is_given("key.converter") { "value.converter" } else { "key.converter" };
+            require(
+                false,
+                name,
+                &"",
+                &format!("a takeover needs the Connect worker's converters, but these are {unknown}"),
+            );
+        }
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;

@@ -6,7 +6,8 @@ use pillion_settings::Kind::{Int, List, Long, Text};
 use pillion_settings::{Description, Form, Parser, Setting, Table, choice, exact_boolean, field, number, text};
 
 use super::{
-    ConfigError, ConnectorConfig, Delivery, OnError, OnFailure, debezium, kafka, recovery, schedule, source, tables,
+    ConfigError, ConnectorConfig, Delivery, EVENT_BYTES_MAX, OnError, OnFailure, debezium, kafka, recovery, schedule,
+    source, tables,
 };
 use crate::postgres::Lsn;
 use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
@@ -48,13 +49,14 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
     Row::new("delivery", choice(&[("exactly-once", Delivery::ExactlyOnce), ("at-least-once", Delivery::AtLeastOnce)]).verbatim(),
         "exactly-once", field!(delivery),
         "the delivery guarantee; exactly-once uses Kafka transactions and a progress record"),
-    Row::new("on.error", choice(&[("stop", OnError::Stop), ("skip", OnError::Skip), ("dead-letter", OnError::DeadLetter)]).verbatim(),
-        "stop", field!(on_error), "the action for a row that cannot be published"),
+    Row::new("on.error", choice(&[("wait", OnError::Wait), ("stop", OnError::Stop), ("skip", OnError::Skip), ("dead-letter", OnError::DeadLetter)]).verbatim(),
+        "wait", field!(on_error),
+        "the action for an event that cannot be published; wait holds back later events until its outbox row is corrected or given up, and makes a dead letter of what cannot be corrected; stop waits at that too"),
     Row::new("on.failure", choice(&[("stop", OnFailure::Stop), ("pause", OnFailure::Pause)]).verbatim(),
         "pause", field!(on_failure),
         "the action after a fatal error: stop exits; pause reports the error and retries the connector"),
     Row::new("dead.letter.topic", topic(), "outbox.dead-letter", field!(dead_letter_topic),
-        "the topic that receives rows with on.error=dead-letter; default with capture=tables: PREFIX.dead-letter"),
+        "the topic of the dead letters; default with capture=tables: PREFIX.dead-letter"),
     Row::new("adopt.slot", exact_boolean(), "false", field!(adopt_slot),
         "whether to start from the slot's current position when no progress record is stored or the slot was recreated; earlier events are not published; use it for one start, then remove it"),
     Row::new("slot.start.lsn", position().optional(), "", field!(slot_start_lsn),
@@ -67,6 +69,8 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
 ], source::POLLING.nested(field!(source_options)), schedule::SETTINGS.nested(field!(schedule)), vec![
     Row::new("max.bytes.in.flight", bytes(), "8388608", field!(bytes_in_flight_max),
         "the maximum number of bytes sent but not yet acknowledged, which bounds memory use"),
+    Row::new("max.event.bytes", within(1024, EVENT_BYTES_MAX as i128), "1047552", field!(event_bytes_max),
+        "the largest event that pillion's own tables accept; a higher value also raises the topics' max.message.bytes, max.row.bytes and the subscriptions' max.record.bytes"),
     Row::new("max.row.bytes", within(1024, 1 << 30), "16777216", field!(row_bytes_max),
         "the maximum size of a row in bytes; on.error applies to a larger row"),
 ], debezium::CONVERTERS.nested(field!(converters))].into_iter().flatten().collect());

@@ -42,12 +42,11 @@ pub enum ConnectorError {
     /// A table of the publication does not look like an outbox. Rows from before it changed are published.
     #[error(transparent)]
     Table(#[from] LayoutError),
-    /// A row no record can be made of or that the broker refuses, and `on.error` is `stop`. Rows before it are
-    /// published and confirmed.
+    /// A row of which no record can be made, or whose record the broker refuses. The rows before it are published.
     #[error(
-        "{position} cannot be published: {}. Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them. {}",
+        "{position} cannot be published: {}. {}",
         pillion_trace_context::causes::text(.reason.as_ref()),
-        editing(.position)
+        advice(.position)
     )]
     Row {
         /// Which.
@@ -107,11 +106,16 @@ impl ConnectorError {
     }
 }
 
-fn editing(position: &RowPosition) -> &'static str {
-    match position.is_snapshot_row() {
-        true => "You can also correct the row, because the snapshot reads it again",
-        false => "Editing or deleting the row does not help, because the stream reads it as it was written",
+fn advice(position: &RowPosition) -> String {
+    const SETTINGS: &str = "Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic";
+    if position.is_snapshot_row() {
+        return format!("{SETTINGS}. You can also correct the row, because the snapshot reads it again");
     }
+    let Some(id) = &position.id else { return SETTINGS.to_owned() };
+    let is_plain =
+        |id: &&str| id.len() <= 100 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte));
+    let id = str::from_utf8(id).ok().filter(is_plain).unwrap_or("ID");
+    format!("Later events wait for it. Correct the row with UPDATE, or run `pillion outbox give-up {id}`")
 }
 
 fn at(position: Option<&RowPosition>) -> String {

@@ -14,6 +14,7 @@
 //! the stream starts over: no later record overtakes an earlier one of its partition for good.
 
 mod added_tables;
+pub(crate) mod current_row;
 mod error;
 mod former_owner;
 pub mod recovery;

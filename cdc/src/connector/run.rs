@@ -13,7 +13,7 @@ use super::stream::{Beginning, Stream, Via};
 use super::waiting::Waiting;
 use super::{added_tables, start};
 use crate::capture::snapshot;
-use crate::config::{Delivery, OnError, SnapshotMode};
+use crate::config::{Delivery, SnapshotMode};
 use crate::handle::Connector;
 use crate::postgres::{Lsn, ServerIdentity, pace};
 use crate::progress::{Progress, SourceName, StartError};
@@ -254,9 +254,6 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
                 self.diverged = Some(committed);
             }
             Ended::Fatal(error) => return Err(error),
-            Ended::Refused(position, reason) if self.stops_at_once() => {
-                return Err(ConnectorError::Row { position, reason: reason.into() });
-            }
             Ended::Refused(position, reason) => refusals.add(&position, causes::text(&reason)),
             // It is looked for at once.
             Ended::Publisher(PublishError::TransactionRefused(_)) => {}
@@ -264,11 +261,6 @@ impl<S: ReplicationSource, C: Cluster> Engine<'_, S, C> {
             Ended::Session(error) => self.session_ended(error).await?,
         }
         Ok(true)
-    }
-
-    /// Whether a refused row ends everything as things stand: without transactions the rows before it are published.
-    fn stops_at_once(&self) -> bool {
-        self.connector.delivery == Delivery::AtLeastOnce && self.connector.on_error == OnError::Stop
     }
 
     /// Where the next session starts. Exactly once it starts at the slot, so that what comes again can be held against

@@ -14,6 +14,15 @@ pub(crate) enum Synchronous {
 }
 
 impl Synchronous {
+    /// The way in which [`standby_names`] match the connector of `slot`, if they do.
+    pub(crate) fn of(names: &str, slot: &str) -> Option<Self> {
+        if names.contains(&format!("\"pillion {slot}\"")) {
+            Some(Self::Named)
+        } else {
+            names.contains('*').then_some(Self::Wildcard)
+        }
+    }
+
     pub(crate) fn warning(self) -> &'static str {
         match self {
             Synchronous::Wildcard => {
@@ -26,16 +35,11 @@ impl Synchronous {
     }
 }
 
-pub(crate) async fn synchronous_standby(client: &Client, slot: &str) -> Result<Option<Synchronous>, ControlError> {
-    // The setting has no effect on a standby.
+/// The value of `synchronous_standby_names` in lower case. It is empty on a standby, where it has no effect.
+pub(crate) async fn standby_names(client: &Client) -> Result<String, ControlError> {
     let query =
         "select case when pg_is_in_recovery() then '' else lower(current_setting('synchronous_standby_names')) end";
-    let names: String = client.query_one(query, &[]).await?.try_get(0)?;
-    Ok(if names.contains(&format!("\"pillion {slot}\"")) {
-        Some(Synchronous::Named)
-    } else {
-        names.contains('*').then_some(Synchronous::Wildcard)
-    })
+    Ok(client.query_one(query, &[]).await?.try_get(0)?)
 }
 
 /// The risks of a failover, if this server is a primary with standbys, and those of a restart under Patroni.
@@ -48,8 +52,10 @@ pub(crate) async fn warnings(client: &Client, config: &ConnectorConfig) -> Resul
         ),
         false => ("pillion outbox init --apply", "set on.gap=recover, or run `pillion recover` after a failover"),
     };
-    let mut warnings: Vec<String> =
-        synchronous_standby(client, slot).await?.map(|found| found.warning().to_owned()).into_iter().collect();
+    let mut warnings: Vec<String> = Synchronous::of(&standby_names(client).await?, slot)
+        .map(|found| found.warning().to_owned())
+        .into_iter()
+        .collect();
     let lacks_failover = slot::read(client, slot).await?.is_some_and(|state| !state.is_failover);
     let patroni = "select from pg_stat_activity where application_name like 'Patroni%'";
     if lacks_failover && !config.recovers() && !client.query(patroni, &[]).await?.is_empty() {

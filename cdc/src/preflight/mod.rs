@@ -18,7 +18,7 @@ use crate::catalog::{Catalog, OutboxTable, Source};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::{Client, Control, ControlError, PostgresUrl};
 
-pub(crate) use failover::{Synchronous, synchronous_standby};
+pub(crate) use failover::{Synchronous, standby_names};
 pub use failure::{Check, CheckFailure};
 pub(crate) use publication::check as published;
 pub(crate) use server::check as server;

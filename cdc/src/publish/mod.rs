@@ -11,6 +11,7 @@ mod kafka;
 #[cfg(test)]
 pub(crate) mod scripted;
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use thiserror::Error;
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 
+pub(crate) use kafka::republished;
 pub(crate) use kafka::{KafkaCluster, creation::create_topic, predecessor, progress_topic};
 pub use kafka::{authorship, inspection};
 
@@ -59,6 +61,14 @@ pub enum PublishError {
     /// Nothing will be taken before someone changes something: not authorized, a topic that cannot be made.
     #[error("non-retriable error")]
     Refused(#[source] Box<dyn Error + Send + Sync>),
+}
+
+/// The cause of a refused record whose topic is one too many.
+#[derive(Debug, Error)]
+#[error("topic {topic} cannot be created: {reason}")]
+pub(crate) struct NoRoom {
+    topic: String,
+    reason: String,
 }
 
 impl PublishError {
@@ -129,6 +139,9 @@ pub trait Publisher: Send + Sync {
     fn commit_bytes_max(&mut self) -> Option<usize> {
         None
     }
+
+    /// Names the topics that are compacted before their first record, unless the settings choose another retention for them.
+    fn set_compactable_topics(&mut self, _topics: BTreeSet<String>) {}
 
     /// Makes the topic if it is missing.
     ///

@@ -2,10 +2,9 @@
 
 use thiserror::Error;
 
-/// Ends the advice for a large event, so that raising one limit does not only move the failure to the next.
-pub(crate) const SIZE_LIMITS: &str = "The event must fit all of these limits, so raise them together: max.record.bytes of each \
-    subscription (2 MiB by default), which fails at a larger record; the topic's max.message.bytes; the connector's max.row.bytes \
-    and max.request.size; and the broker's socket.request.max.bytes and memory.budget.bytes";
+/// Ends the advice for a large event.
+pub(crate) const SIZE_LIMITS: &str = "To allow it, raise max.event.bytes, which raises the limits of the connector, its topics \
+    and the subscriptions together unless they are set themselves";
 
 /// What a row has that no record can be made of.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -52,9 +51,7 @@ pub enum RouteError {
         reason: String,
     },
     /// A value or an emitted message that was not kept.
-    #[error(
-        "a value of {bytes} bytes makes the row larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes. {SIZE_LIMITS}"
-    )]
+    #[error("a value of {bytes} bytes makes the row larger than max.row.bytes. {SIZE_LIMITS}")]
     TooLarge {
         /// Its size.
         bytes: usize,

@@ -37,7 +37,7 @@ pub(super) fn push(output: &mut String, text: &str, nulls: JsonNull, bytes_max: 
     let too_large = || RouteError::Json {
         reason: format!(
             "the expansion needs more than {bytes_max} bytes (each object of an array gets the members of all of \
-             them); raise max.row.bytes above that size, and raise the topic's max.message.bytes. {}",
+             them). {}",
             super::SIZE_LIMITS
         ),
     };

@@ -9,7 +9,7 @@ use regex_lite::Regex;
 use thiserror::Error;
 
 use super::error::RouteError;
-use super::options::DEFAULT_TOPIC_REGEX;
+use super::options::{DEFAULT_TOPIC_REGEX, RouterOptions};
 
 #[cfg(test)]
 mod tests;
@@ -142,6 +142,16 @@ impl TopicRoute {
             }
         }
         topic
+    }
+}
+
+impl RouterOptions {
+    /// The longest routing value that gives a valid topic, if the topic is that value within a fixed text.
+    pub(crate) fn route_value_length_max(&self) -> Option<usize> {
+        let route = TopicRoute::new(&self.topic_regex, &self.topic_replacement).ok()?;
+        let groups = route.replacement.iter().filter(|part| matches!(part, Part::Group(_))).count();
+        let is_plain = route.regexes.is_none() && groups == 1;
+        TOPIC_NAME_LENGTH_MAX.checked_sub(route.expand(|_| "").len()).filter(|_| is_plain)
     }
 }
 

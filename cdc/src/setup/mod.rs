@@ -4,6 +4,8 @@
 //! uses the replication login, and every other one the login of `postgres.url`.
 
 mod capture;
+pub(crate) mod constraints;
+pub(crate) mod decisions;
 mod inspection;
 pub(crate) mod migration;
 pub(crate) mod notes;
@@ -23,6 +25,7 @@ mod step;
 use crate::postgres::TableName;
 
 pub(crate) use capture::{Plan, create as create_capture, may_extend, publish as publish_table};
+pub use decisions::{Risk, risks};
 pub(crate) use inspection::inspect_capture;
 pub use inspection::{Readiness, SetupInspection, inspect, readiness};
 pub use notes::notes_table;
@@ -50,6 +53,8 @@ pub struct Setup {
     pub owner: Option<String>,
     /// The time that each partition of a new outbox holds, so that old rows can be dropped instead of deleted.
     pub partitions: Option<Interval>,
+    /// The risks that a person has accepted.
+    pub accepted: Vec<Risk>,
 }
 
 /// The steps for a consumer's inbox, in which it records the events that it has processed.

@@ -67,6 +67,28 @@ pub(crate) async fn readable_notes(
     Ok(None)
 }
 
+/// The start of the name of each note that a person has given an event up.
+pub(crate) fn given_up_prefix(slot: &str) -> String {
+    format!("pillion: given up v1 in slot {slot}: ")
+}
+
+/// Notes that the event with this id is to become a dead letter if it cannot be published. Returns false if the login
+/// cannot write notes.
+pub(crate) async fn give_up(control: &Control, config: &ConnectorConfig, id: &str) -> Result<bool, ControlError> {
+    if !prepare_notes(control, config).await? {
+        return Ok(false);
+    }
+    let insert = format!("INSERT INTO {} (name) VALUES ($1) ON CONFLICT DO NOTHING", notes_table(config));
+    control.client().query(&insert, &[&(given_up_prefix(&config.slot) + id)]).await?;
+    Ok(true)
+}
+
+pub(crate) async fn is_given_up(client: &Client, config: &ConnectorConfig, id: &str) -> Result<bool, ControlError> {
+    let Some(notes) = readable_notes(client, config).await? else { return Ok(false) };
+    let query = format!("SELECT FROM {notes} WHERE name = $1");
+    Ok(client.query_opt(&query, &[&(given_up_prefix(&config.slot) + id)]).await?.is_some())
+}
+
 impl DatabaseNote {
     /// The note's time, or 0 if there is none.
     pub(crate) async fn load(self, control: &Control, config: &ConnectorConfig) -> Result<i64, ControlError> {

@@ -5,7 +5,7 @@ use pillion_trace_context::causes;
 use super::scheduled::{self, ScheduleError};
 use super::schemas::is_managed_schema;
 use super::step::{Object, Step, apply_on, merge};
-use super::{Setup, own_schema, ownership, partitions, publication, roles, sending, slot, statements};
+use super::{Setup, constraints, own_schema, ownership, partitions, publication, roles, sending, slot, statements};
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::{Autocreate, ConnectorConfig, SnapshotMode, SourceMode};
 use crate::postgres::quoting::{array, identifier};
@@ -128,6 +128,7 @@ fn steps(config: &ConnectorConfig, setup: &Setup, found: &Found) -> Vec<Step> {
         steps.extend(schema_step(table));
         steps.extend(scheduled::steps(config, (table, outbox), setup));
     }
+    steps.extend(constraints::steps(config, &found.tables));
     // Any other outbox can be published without notes. A poller needs them only for a replay, which creates their table.
     let is_managed = found.tables.iter().any(|table| is_managed_schema(&table.schema));
     if is_managed || found.can_have_notes && (uses_slot(config) || setup.role.is_some()) {
@@ -188,7 +189,10 @@ pub(crate) async fn auto_init(
     selected.extend(with_slot.then(|| slot::step(config.source())));
     for step in selected.chunks(1) {
         // The outbox can be published without these, and the parts that need them report that they are missing.
-        let is_optional = matches!(step[0].object, Object::Schedule(_) | Object::OwnSchema(_) | Object::Ownership(_));
+        let is_optional = matches!(
+            step[0].object,
+            Object::Schedule(_) | Object::Constraints(_) | Object::OwnSchema(_) | Object::Ownership(_)
+        );
         match apply_on(control, step).await {
             Err(error) if is_optional && !error.cause.is_retryable() => tracing::warn!("{error}"),
             outcome => outcome?,

@@ -34,6 +34,8 @@ pub enum Object {
     Table(TableName),
     /// The table of scheduled events.
     Schedule(TableName),
+    /// The limits on the events in this table.
+    Constraints(TableName),
     /// The table of notes in this schema, and the functions for sending beside it.
     OwnSchema(String),
     /// The tables and functions of the subscription that delivers to this table.
@@ -60,7 +62,7 @@ impl Object {
 
     /// Whether a service needs it to send events, even if nothing publishes them.
     pub fn is_for_sending(&self) -> bool {
-        matches!(self, Self::Schema(_) | Self::Table(_) | Self::Schedule(_) | Self::OwnSchema(_))
+        matches!(self, Self::Schema(_) | Self::Table(_) | Self::Schedule(_) | Self::Constraints(_) | Self::OwnSchema(_))
     }
 
     /// Whether the service's transactions would queue up while its step waits for a lock.
@@ -75,6 +77,7 @@ impl fmt::Display for Object {
             Self::ReplicationRole(name) | Self::Role(name) => write!(out, "role {name}"),
             Self::Schema(name) => write!(out, "schema {name}"),
             Self::Table(name) | Self::Schedule(name) => write!(out, "table {name}"),
+            Self::Constraints(table) => write!(out, "the limits on events in {table}"),
             Self::OwnSchema(name) => write!(out, "the notes and functions in schema {name}"),
             Self::Subscription(table) => write!(out, "table {table} and its functions"),
             Self::Publication(name) => write!(out, "publication {name}"),

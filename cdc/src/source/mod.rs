@@ -29,6 +29,7 @@ use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{Control, ControlError, Lsn, PostgresUrl, ServerIdentity};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
+use crate::setup::constraints;
 use crate::setup::own_schema::{self, MigrationError};
 
 pub(crate) use crate::postgres::walsender::ReplicationEvent;
@@ -260,5 +261,7 @@ async fn migrate(control: &Control, config: &ConnectorConfig) -> Result<(), Repl
     own_schema::migrate(control, config).await.map_err(|error| match error {
         MigrationError::Postgres(error) => of_control(error),
         MigrationError::Refused(reason) => ReplicationError::Halted(reason),
-    })
+    })?;
+    constraints::update(control, config).await;
+    Ok(())
 }

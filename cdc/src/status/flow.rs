@@ -41,6 +41,8 @@ pub struct Flow {
 pub enum Obstacle {
     /// These slots of `synchronized_standby_slots` have not confirmed the WAL.
     Standbys(String),
+    /// A decoded commit has not reached the synchronous standbys.
+    SynchronousStandby,
     /// The walsender waits for a lock.
     Lock,
     /// Polling waits for this transaction to end.

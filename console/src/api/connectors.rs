@@ -38,7 +38,7 @@ pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>)
     let is_outbox = !connector.config.capture.is_enabled();
     let health = match health::health(&connector.config).await {
         Ok(health) => json!({
-            "serverLsn": health.server.to_string(),
+            "serverLsn": health.server.map(|lsn| lsn.to_string()),
             "slot": health.slot.as_ref().map(slot),
             "polling": health.polling.as_ref().map(|polling| json!({
                 "holder": polling.holder, "rowsWaiting": polling.rows_waiting,

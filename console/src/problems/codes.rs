@@ -91,15 +91,12 @@ codes! {
     GAP_ACCEPTED = "gap-accepted", Critical, "events may be missing, repeated or reordered",
         "Some events may have been skipped, repeated or reordered. The problem names the cause: a start with `--adopt-slot`, `--accept-timeline` or `auto.init`; rows that were written while the connector or its publication did not include the outbox; or a recovery that could not verify every row.",
         "Check the effects of those events. If you started pillion with a flag that accepts a gap, remove the flag. Unless you skipped the events on purpose, run `pillion outbox audit --repair`. After a lost volume, or for the earlier rows of an added table, add `--since all`. If pillion took over another program's slot or the table was recreated, add `--since` with the time at which the gap began.";
-    CONVERTERS_UNKNOWN = "converters-unknown", Warning, "its keys and values may differ from Debezium's",
-        "A connector takes over Debezium's slot, and neither its file nor a setting names the converters.",
-        "Set `key.converter` and `value.converter` to the Connect worker's.";
     KEY_MISSING = "key-missing", Warning, "events are published without a key",
         "Since this process started, an outbox has had events but no key column, so they are not kept in order.",
         "Set `table.field.event.key` to the key's column, or to an empty value if there is none.";
     ROWS_SKIPPED = "rows-skipped", Warning, "rows were not published",
         "`on.error=skip` has dropped rows since this process started.",
-        "Find them in the log, and set `on.error=dead-letter` to keep such rows.";
+        "Find them in the log, and remove that setting to keep such rows.";
     CONTEXT_UNREADABLE = "context-unreadable", Warning, "trace contexts cannot be read",
         "In the last hour, an event was published without its trace context, or without a part of it.",
         "Store a W3C `traceparent`: by itself, in lines of `name=value`, or in a flat JSON object.";

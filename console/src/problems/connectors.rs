@@ -70,9 +70,6 @@ pub(super) fn check(
     }
     let subject = Subject::named("connector", name);
     let mut problems = problems(&subject, &facts, now_ms);
-    if config.adopt_slot || config.slot_start_lsn.is_some() {
-        problems.extend(config.unknown_converters().map(|detail| codes::CONVERTERS_UNKNOWN.of(&subject, detail)));
-    }
     let no_key = |table| format!("table {table} has no column {}", config.router.event_key);
     problems.extend(status.keyless_table().map(|table| codes::KEY_MISSING.of(&subject, no_key(table))));
     if facts.seen.state == State::Streaming {
@@ -189,6 +186,10 @@ fn blocked(subject: &Subject, detail: &str, obstacle: &Obstacle) -> Problem {
         Obstacle::Standbys(slots) => (
             format!("the server waits for the standby of slot {slots}"),
             "Start that standby, or remove its slot from synchronized_standby_slots.",
+        ),
+        Obstacle::SynchronousStandby => (
+            "a commit waits for a synchronous standby".to_owned(),
+            "Start that standby, or remove it from synchronous_standby_names.",
         ),
         Obstacle::Lock => ("its walsender waits for a lock".to_owned(), "End the session that holds it; see pg_locks."),
         Obstacle::OpenTransaction(id) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use pillion_cdc::admin::letters::{Count, OpenLetter};
+use pillion_cdc::{ConnectorConfig, OnError};
 
 use super::codes::{DEAD_LETTERS_OPEN, DEAD_LETTERS_UNKNOWN};
 use super::problem::{Problem, Subject, age, time_since};
@@ -25,17 +26,28 @@ pub fn of_letters(
     };
     let waited = oldest.map_or(Duration::ZERO, |letter| time_since(letter.time_ms, now_ms));
     let is_stuck = stuck_time.is_some_and(|limit| waited >= limit);
-    if is_stuck {
+    if is_stuck && !waited.is_zero() {
         detail += &format!(", and the oldest has waited for {}", age(waited));
     }
     Some(DEAD_LETTERS_OPEN.of(&subject, detail).filled("POSITION", &position(oldest)).critical_if(is_stuck))
+}
+
+/// The age at which a connector's open letter is critical. Unless the settings ask for dead letters, each one is an event
+/// that later ones have overtaken against the user's expectation.
+pub fn critical_age(config: &ConnectorConfig, stuck_time: Option<Duration>) -> Option<Duration> {
+    if config.on_error == OnError::Wait { Some(Duration::ZERO) } else { stuck_time }
 }
 
 pub(super) fn check(watched: &Watched, now_ms: i64) -> Vec<Problem> {
     let (mut problems, mut unclaimed) = (Vec::new(), BTreeMap::new());
     for connector in watched.connectors() {
         let Some(counted) = watched.letters(&connector.name) else { continue };
-        problems.extend(of_letters(&connector.name, &counted, watched.stuck_time(), now_ms));
+        problems.extend(of_letters(
+            &connector.name,
+            &counted,
+            critical_age(&connector.config, watched.stuck_time()),
+            now_ms,
+        ));
         // On another process's cluster, they are normally the letters of other services.
         if let Ok(count @ Count { unclaimed: 1.., .. }) = counted
             && watched.has_broker()

@@ -146,6 +146,24 @@ impl Restored {
         }
     }
 
+    /// Fails if the original has taken another backup since a person restored its newest one. The WAL is kept only for that
+    /// backup, so this one could lose events.
+    pub(super) async fn require_newest(&self, all: &[Connector], store: Option<&Store>) -> Result<()> {
+        let is_decided = self.is_automatic || self.is_chosen_time || all.iter().any(|it| it.config.adopt_slot);
+        let Some(store) = store.filter(|_| !is_decided) else { return Ok(()) };
+        // A destination that cannot be read must not prevent a resume.
+        let newest = History::read(store, &self.history).await.ok().and_then(|it| Some(it.backups.last()?.number));
+        if let Some(newest) = newest.filter(|newest| *newest > self.number) {
+            bail!(
+                "this directory has backup {restored}, but the original has taken backup {newest} since. To lose nothing, \
+                 stop the original and run `pillion restore` again into an empty directory. To go back to the older \
+                 state on purpose, add --backup {restored} to that command",
+                restored = self.number
+            );
+        }
+        Ok(())
+    }
+
     /// Rewinds the connectors' slots, begins a new history and removes the mark. It can be repeated after a crash.
     pub(super) async fn resume(self, broker: &RunningBroker, directory: &Path, all: &[Connector]) -> Result<()> {
         let (cluster_id, mut connectors) = (broker.backup_source().preview().await?.cluster_id, Vec::new());

@@ -6,6 +6,8 @@ mod location;
 mod replay;
 mod selection;
 
+pub(super) use self::found::held_bytes_max;
+
 use std::io::{BufWriter, Write};
 
 use anyhow::{Context, Result, bail};
@@ -17,7 +19,7 @@ use pillion_cdc::admin::letters::{Letter, LetterError, LetterId, States, count};
 use pillion_client::Client;
 use serde_json::{Value, json};
 
-use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
+use self::found::{Found, LETTERS_MAX, Place, locate, read, scan};
 use self::location::{Location, LocationFlags};
 use super::consume::{record_document, write_pretty};
 use super::process::{self, Kind};
@@ -43,7 +45,7 @@ Examples:
   pillion dead-letter list --topic dlq.jobs   a share group's
 
 A dead letter is open until it is replayed or dismissed.
-With on.error=dead-letter, the connector writes rows that it cannot publish to the dead-letter topic.
+A connector writes an event that can be neither published nor corrected to the dead-letter topic.
 With capture=tables that is <topic.prefix>.dead-letter. Such a change cannot be replayed, because it
 could overwrite a newer one: fix the cause, then run `pillion cdc snapshot TABLE --from KEY --to KEY`.")]
 pub(super) struct Arguments {

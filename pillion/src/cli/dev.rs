@@ -237,10 +237,6 @@ impl Arguments {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
-        if layers.value("on.failure") != Some("stop") {
-            // The stream keeps a row as it was written, so the developer could not correct it.
-            layers.add_default("on.error", "dead-letter");
-        }
     }
 }
 

@@ -12,7 +12,6 @@ use super::service_sections::{SHARED_VARIABLE, Service, own_variable, reference,
 
 const SHARED: &str = r#"# One file for `pillion dev`, `pillion setup` and `pillion run`. `pillion config keys` lists all settings.
 
-on.error = "dead-letter"    # turn a row that cannot be published into a dead letter, and continue
 outbox.retention.ms = "7d"  # delete rows this long after they were published
 log.retention.ms = "7d"     # keep events in their topics this long, for redelivery and new services; -1 is for ever
 

@@ -2,6 +2,7 @@
 
 mod audit;
 pub(super) mod capture_init;
+mod give_up;
 pub(super) mod init;
 mod prune;
 mod republish;
@@ -28,6 +29,7 @@ enum Command {
     Init(init::Init),
     Status(status::Status),
     Audit(audit::Audit),
+    GiveUp(give_up::GiveUp),
     Prune(prune::Prune),
     Republish(republish::Republish),
 }
@@ -38,6 +40,7 @@ impl Arguments {
             Command::Init(init) => init.execute(),
             Command::Status(status) => status.execute(),
             Command::Audit(audit) => audit.execute(),
+            Command::GiveUp(give_up) => give_up.execute(),
             Command::Prune(prune) => prune.execute(),
             Command::Republish(republish) => republish.execute(),
         }

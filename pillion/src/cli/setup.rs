@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use self::database::{Database, OWNER_ROLE, UNSET_HOST};
 use super::flags::ConfigurationFlags;
 use super::process::{self, Kind};
-use super::setup_target::{Part, script};
+use super::setup_target::{AcceptFlag, Part, script};
 use super::text::escaped;
 use crate::config::{self, CLUSTER_POSTGRES, Configuration, Parts};
 
@@ -50,6 +50,8 @@ pub(super) struct Arguments {
     /// Run the statements and print a summary
     #[arg(long)]
     apply: bool,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -67,7 +69,13 @@ impl Arguments {
         let chosen = self.chosen(all)?;
         let databases = Vec::from_iter(&chosen);
         let (role, owner) = (self.role.clone(), self.owner.clone());
-        let setup = Setup { role, owner, worker_role: Some(self.worker_role.clone()), partitions: None };
+        let setup = Setup {
+            role,
+            owner,
+            worker_role: Some(self.worker_role.clone()),
+            partitions: None,
+            accepted: self.accept.risks(),
+        };
         let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
             capacity::warn_of_shortages(&databases, all, may_copy_slots, self.role.as_deref()).await;

@@ -3,9 +3,10 @@
 use std::io::Write;
 
 use anyhow::{Result, bail, ensure};
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 use pillion_cdc::admin::doctor::{self, Verdict};
 use pillion_cdc::backup::uses_slot;
+use pillion_cdc::setup::Risk;
 use pillion_cdc::setup::{self, Object, Setup, SetupInspection, Step};
 use pillion_cdc::subscription::{self, SubscriptionConfig};
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
@@ -22,6 +23,32 @@ pub(super) enum Part {
     Migration,
     /// The replication slot; run it afterwards, outside a transaction
     Slot,
+}
+
+/// The flag with which a person accepts the risks that a setup names.
+#[derive(Debug, Args)]
+pub(super) struct AcceptFlag {
+    /// Continue although the setup has named this risk; can be repeated
+    #[arg(long, value_name = "RISK", value_delimiter = ',')]
+    accept: Vec<AcceptedRisk>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum AcceptedRisk {
+    EarlierRows,
+    NoCommitTimes,
+    WalLimit,
+}
+
+impl AcceptFlag {
+    pub(super) fn risks(&self) -> Vec<Risk> {
+        let risk = |accepted: &AcceptedRisk| match accepted {
+            AcceptedRisk::EarlierRows => Risk::EarlierRows,
+            AcceptedRisk::NoCommitTimes => Risk::NoCommitTimes,
+            AcceptedRisk::WalLimit => Risk::WalLimit,
+        };
+        self.accept.iter().map(risk).collect()
+    }
 }
 
 /// The parts of a configuration that are set up in one database, with one login.
@@ -60,7 +87,7 @@ impl Target {
             if config.capture.is_enabled() {
                 let found = setup::inspect(config, setup).await?;
                 refuse(&found.refusals, config)?;
-                warn(found.warnings.iter().chain(&found.problems))?;
+                warn(found.warnings.iter().chain(&found.problems).chain(&open_risks(config, setup).await?))?;
                 steps.extend(found.steps.into_iter().chain(found.unowned_steps));
             } else {
                 steps.extend(setup::outbox_steps(config, setup)?);
@@ -80,13 +107,16 @@ impl Target {
         for config in &self.connectors {
             let found = setup::inspect(config, setup).await?;
             refuse(&found.refusals, config)?;
+            // They are named together, so that one restart of the server suffices.
+            let risks = open_risks(config, setup).await?;
             ensure!(
                 found.problems.is_empty(),
                 "{}\nNothing was changed in {}. Fix the above and run this command again, or omit --apply to print the \
                  SQL for an administrator.",
-                found.problems.join("\n"),
+                [&found.problems[..], &risks].concat().join("\n"),
                 config.postgres
             );
+            refuse(&risks, config)?;
             findings.push(found);
         }
         for config in &self.subscriptions {
@@ -185,6 +215,12 @@ async fn require_ready(config: &ConnectorConfig) -> Result<bool> {
         bail!("{} is not ready yet:{list}", config.postgres);
     }
     Ok(needs_progress)
+}
+
+/// The messages of the risks that nobody has accepted.
+pub(super) async fn open_risks(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
+    let risks = setup::risks(config).await?.into_iter();
+    Ok(risks.filter(|(risk, _)| !setup.accepted.contains(risk)).map(|(_, message)| message).collect())
 }
 
 pub(super) fn refuse(refusals: &[String], config: &ConnectorConfig) -> Result<()> {

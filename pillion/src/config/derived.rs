@@ -1,11 +1,16 @@
-//! The two defaults that depend on other settings.
+//! The defaults that depend on other settings.
 
 use std::time::Duration;
 
 use pillion_cdc::subscription::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX};
+use pillion_cdc::{DEFAULT_EVENT_BYTES, EVENT_BYTES_MAX, EVENT_OVERHEAD};
 
 use super::layers::{Origin, Said, Setting, Settings};
 use super::{connectors, named};
+
+const EVENT_BYTES: &str = "max.event.bytes";
+/// The default of a subscription's `max.record.bytes`.
+const DEFAULT_RECORD_BYTES: usize = 2 << 20;
 
 /// Adds these defaults where no layer has a value.
 pub(super) fn apply(said: &mut Said) {
@@ -14,6 +19,17 @@ pub(super) fn apply(said: &mut Said) {
     if said.plain.get("ui.allow.writes").is_some_and(|setting| setting.value == "false") {
         said.plain.entry("ui.allow.event.actions").or_insert_with(|| default("false".to_owned()));
     }
+    if let Some(bytes) = event_bytes_of_topics(&said.plain) {
+        said.plain.entry(EVENT_BYTES).or_insert_with(|| default(bytes.to_string()));
+    }
+    let connectors = said.named.values().chain([&said.plain]);
+    let record_bytes = connectors.filter_map(|settings| number(settings, EVENT_BYTES)).max();
+    let record_bytes = record_bytes.map(|bytes| bytes.min(EVENT_BYTES_MAX) + EVENT_OVERHEAD);
+    if let Some(bytes) = record_bytes.filter(|bytes| *bytes > DEFAULT_RECORD_BYTES) {
+        for subscription in said.subscriptions.values_mut() {
+            subscription.entry("max.record.bytes").or_insert_with(|| default(bytes.to_string()));
+        }
+    }
     if let Some(retention) = id_retention(said) {
         for subscription in said.subscriptions.values_mut() {
             subscription
@@ -21,6 +37,18 @@ pub(super) fn apply(said: &mut Said) {
                 .or_insert_with(|| default(retention.as_millis().to_string()));
         }
     }
+}
+
+fn number(settings: &Settings, key: &str) -> Option<usize> {
+    settings.get(key)?.value.trim().parse().ok()
+}
+
+/// The size of the events that new topics accept, if the settings have raised it. The tables need not refuse those.
+fn event_bytes_of_topics(plain: &Settings) -> Option<usize> {
+    let limit =
+        number(plain, "topic.creation.default.max.message.bytes").or_else(|| number(plain, "message.max.bytes"))?;
+    let bytes = limit.saturating_sub(EVENT_OVERHEAD).min(EVENT_BYTES_MAX);
+    (bytes > DEFAULT_EVENT_BYTES + EVENT_OVERHEAD).then_some(bytes)
 }
 
 /// A topic can be rebuilt from every row that an outbox still has, so subscriptions remember an event for longer than its

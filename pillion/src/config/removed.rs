@@ -4,7 +4,7 @@ use super::keys;
 
 const DEFAULTS: &str = "defaults";
 
-const REMOVED: [(&str, &str); 7] = [
+const REMOVED: [(&str, &str); 8] = [
     (
         DEFAULTS,
         "pillion has one set of defaults, which differs from those of 0.3 and 0.4. Take the upgrade steps for earlier releases \
@@ -32,6 +32,11 @@ const REMOVED: [(&str, &str); 7] = [
     (
         "outbox.retention.basis",
         "this setting no longer exists, so remove it. outbox.retention.ms always counts from a row's publication",
+    ),
+    (
+        "resync.max.bytes",
+        "this setting no longer exists, so remove it. A table is resynchronized whenever the brokers' disks have room for it. \
+         To decide each time yourself, set resync.mode=report",
     ),
     (
         "ui.unlisted.hosts",

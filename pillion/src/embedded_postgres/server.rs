@@ -199,6 +199,8 @@ impl Launch<'_> {
             ("port", port.to_string()),
             ("unix_socket_directories", quote_list_item(&socket_directory)),
             ("wal_level", "logical".to_owned()),
+            ("track_commit_timestamp", "on".to_owned()),
+            ("max_slot_wal_keep_size", "5GB".to_owned()),
             // Twenty services use up the default of 100.
             ("max_connections", "200".to_owned()),
             ("max_wal_senders", "64".to_owned()),

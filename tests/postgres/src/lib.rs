@@ -197,6 +197,7 @@ async fn launch(binaries: &Path, user: Option<&str>, data: &Path, port: u16, set
         &format!("port={port}"),
         "unix_socket_directories=",
         "wal_level=logical",
+        "track_commit_timestamp=on",
         "max_wal_senders=10",
         "max_replication_slots=10",
         "shared_buffers=16MB",

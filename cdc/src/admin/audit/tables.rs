@@ -270,8 +270,7 @@ impl Auditor<'_> {
         let transaction = Transaction::new(0, Lsn::ZERO, Lsn::ZERO, 0, None);
         let mut read = Read::first(Arc::new(table.clone()), Wait::Writers(self.wait));
         read.allows_new_partitions = true;
-        let (positions, mut records, mut done, mut deadline) =
-            (layout.field_positions(), Vec::new(), 0, Instant::now() + self.wait);
+        let (mut records, mut done, mut deadline) = (Vec::new(), 0, Instant::now() + self.wait);
         loop {
             let chunk = match reader.read(&read).await {
                 Err(Failure::Locked) if Instant::now() < deadline => continue,
@@ -286,7 +285,7 @@ impl Auditor<'_> {
                     layout.content(records.first().and_then(|record| record.value.as_deref()))
                 });
                 if let Some(key) = layout.key_of(row) {
-                    entries.push(Summary::of((number, layout, &positions), &key, content, None).at(&key, ROW, 0))?;
+                    entries.push(Summary::of(number, layout, &key, content).at(&key, ROW, 0))?;
                 }
             }
             done += chunk.rows.len() as u64;
@@ -304,7 +303,7 @@ impl Auditor<'_> {
         (extent, recent): (&Extent, std::ops::RangeInclusive<Lsn>),
         entries: &mut Sorter<Keyed<Summary>>,
     ) -> Result<(), AuditError> {
-        let (mut reader, positions) = (TopicReader::new(self.client, layout.topic(), extent), layout.field_positions());
+        let mut reader = TopicReader::new(self.client, layout.topic(), extent);
         // A router may give several tables one topic.
         let is_routed = self.config.capture.routes_topics();
         while let Some(records) = reader.next().await.map_err(AuditError::cluster)? {
@@ -324,8 +323,7 @@ impl Auditor<'_> {
                         .extend((content == Content::Truncated).then_some((record.partition, record.offset)));
                     continue;
                 };
-                let mut summary =
-                    Summary::of((number, layout, &positions), key, content, header("pillion.unavailable"));
+                let mut summary = Summary::of(number, layout, key, content);
                 summary.commit = commit.map_or(0, Lsn::as_u64);
                 if commit.is_some_and(|commit| recent.contains(&commit)) {
                     summary.kind = Kind::Recent;

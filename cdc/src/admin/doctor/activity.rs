@@ -8,11 +8,13 @@ use bytes::Bytes;
 use crate::admin::holder::reader;
 use crate::catalog::Catalog;
 use crate::config::{ConnectorConfig, OnError, SourceMode};
-use crate::connector::{ConnectorError, RowPosition};
+use crate::connector::current_row::{CurrentRow, RowKey};
+use crate::connector::{ConnectorError, RowPosition, current_row};
 use crate::postgres::pgoutput::{Message, decode};
 use crate::postgres::profile::STATUS;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, ControlError, Lsn};
+use crate::router::Router;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A connector sends its position at least once a second, also while it waits for the broker.
@@ -85,7 +87,8 @@ pub async fn activity(config: &ConnectorConfig) -> Result<Activity, ControlError
 /// The error with which an outbox connector stops within the first changes of its idle slot. It consumes nothing.
 pub async fn blocking_row(config: &ConnectorConfig) -> Option<ConnectorError> {
     let is_polled = config.source_options.mode == SourceMode::Polling;
-    if is_polled || config.capture.is_enabled() || config.on_error != OnError::Stop || config.slot_start_lsn.is_some() {
+    let waits = matches!(config.on_error, OnError::Wait | OnError::Stop);
+    if is_polled || config.capture.is_enabled() || !waits || config.slot_start_lsn.is_some() {
         return None;
     }
     let control = Control::connect(&config.postgres).await.ok()?;
@@ -119,11 +122,30 @@ pub async fn blocking_row(config: &ConnectorConfig) -> Option<ConnectorError> {
                 if let Err(reason) = router.route(layout, &row, 0) {
                     let position =
                         RowPosition { table: table.as_str().into(), commit_lsn, ordinal, id: layout.id_of(&row) };
-                    return Some(ConnectorError::Row { position, reason: reason.into() });
+                    if is_still_blocking(config, &router, relation_id, &position).await {
+                        return Some(ConnectorError::Row { position, reason: reason.into() });
+                    }
                 }
             }
             _ => {}
         }
     }
     None
+}
+
+/// Whether the connector would wait at a row whose original values cannot be published.
+async fn is_still_blocking(
+    config: &ConnectorConfig,
+    router: &Router,
+    relation_id: u32,
+    position: &RowPosition,
+) -> bool {
+    let waits_at_all = config.on_error == OnError::Stop;
+    let Some(id) = position.id.as_deref().and_then(|id| str::from_utf8(id).ok()) else { return waits_at_all };
+    match current_row::read(config, router, RowKey { relation_id, transaction_id: 0, id }).await {
+        Ok(CurrentRow::Found { layout, row }) => router.route(&layout, &row, 0).is_err(),
+        Ok(CurrentRow::GivenUp) => false,
+        Ok(CurrentRow::Deleted) => waits_at_all,
+        Err(_) => true,
+    }
 }

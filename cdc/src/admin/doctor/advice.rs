@@ -40,6 +40,16 @@ pub(super) async fn settings(client: &Client, warnings: &mut Vec<String>) -> Res
     Ok(())
 }
 
+/// The warning for an outbox whose server does not record commit times.
+pub(super) async fn commit_times(client: &Client, warnings: &mut Vec<String>) -> Result<(), ControlError> {
+    if client.query_one("select current_setting('track_commit_timestamp') = 'off'", &[]).await?.try_get(0)? {
+        warnings.push(
+            "track_commit_timestamp is off, so a recovery may swap two events of a key that concurrent transactions have sent. Run `ALTER SYSTEM SET track_commit_timestamp = on` and restart PostgreSQL".to_owned(),
+        );
+    }
+    Ok(())
+}
+
 /// What to say about a slot that works.
 pub(super) async fn slot(client: &Client, source: &Source, warnings: &mut Vec<String>) -> Result<(), ControlError> {
     let Some(state) = slot::read(client, &source.slot).await? else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! Doctor's checks for a connector with `capture=tables`: its tables, their topics and the schema registry.
 
-use pillion_client::{Client as KafkaClient, ConfigResource, ErrorCode};
+use pillion_client::{Client as KafkaClient, ConfigResource, ErrorCode, Offset};
 use pillion_trace_context::causes;
 
 use super::{Finding, Found, Verdict, broker};
@@ -120,6 +120,9 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
         let finding = check_topic(client, config, topic, keyless.as_ref()).await;
         findings.extend(finding.filter(|finding| !findings.contains(finding)));
     }
+    for topic in options.compactable_topics(&captured::list(config, &tables)) {
+        findings.extend(check_expiry(client, &topic).await);
+    }
     if findings.is_empty() {
         findings.push(Finding::passed(Check::Topics, "the connector's topics exist or can be created".to_owned()));
     }
@@ -140,6 +143,25 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
         });
     }
     findings
+}
+
+/// Warns of a topic that loses the records of rows which have not changed for a time. One without records gets its policy
+/// with the first.
+async fn check_expiry(client: &KafkaClient, topic: &str) -> Option<Finding> {
+    let admin = client.admin();
+    let settings =
+        admin.describe_configs(vec![ConfigResource::Topic(topic.to_owned())]).await.ok()?.pop()?.result.ok()?;
+    let value = |name: &str| settings.iter().find(|entry| entry.name == name)?.value.as_deref();
+    let is_limited = ["retention.ms", "retention.bytes"].into_iter().filter_map(value).any(|limit| limit != "-1");
+    if !is_limited || !value("cleanup.policy")?.contains("delete") {
+        return None;
+    }
+    let has_had_records = admin.list_offsets(topic, Offset::Latest).await.ok()?.iter().any(|end| end.offset > Some(0));
+    let message = format!(
+        "the records of topic {topic} expire, so a new copy of its table would lack rows. Run `pillion topic alter {topic} \
+         --set cleanup.policy=compact`, and then `pillion cdc resync` for the table"
+    );
+    has_had_records.then_some(Finding { check: Check::Topics, verdict: Verdict::Warning, message })
 }
 
 async fn check_topic(

@@ -306,6 +306,9 @@ impl Found {
         self.slot_copies(control, &source.slot).await?;
         let mut warnings = failover::warnings(client, config).await?;
         advice::settings(client, &mut warnings).await?;
+        if !config.capture.is_enabled() {
+            advice::commit_times(client, &mut warnings).await?;
+        }
         self.warn(Check::Settings, warnings);
         Ok(())
     }

@@ -22,6 +22,8 @@ use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
 use crate::setup::notes::RECEIPT_PREFIX;
+use crate::undone;
+use crate::undone::UndoneError;
 
 /// A crashed resolver delays readers of the states for about this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CLEANUP_STATES_MIN: usize = 10_000;
 /// The most states in one transaction.
 const TRANSACTION_STATES_MAX: usize = 1000;
+const UNDONE_ADVICE: &str = "The database has lost its transaction, so dismiss the letter. `pillion dead-letter replay --force` \
+    sends it all the same";
 
 /// Changes to a letter before its replay.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -78,6 +82,8 @@ pub struct Resolver<'a> {
     copies: HashMap<LetterId, Vec<LetterId>>,
     /// The letter whose earlier replays are ignored.
     forced: Option<LetterId>,
+    /// The records that recoveries have listed as undone, once a replay has read them.
+    undone: Option<Vec<undone::Records>>,
     memory_bytes: usize,
     mode: Mode,
     redelivery: Redelivery<'a>,
@@ -116,6 +122,7 @@ impl<'a> Resolver<'a> {
             entries: HashMap::new(),
             copies: HashMap::new(),
             forced: None,
+            undone: None,
             memory_bytes,
             mode: Mode::DryRun,
             redelivery,
@@ -219,10 +226,22 @@ impl<'a> Resolver<'a> {
         if !added.is_empty() {
             RowWriter::connect(config, &letter).await?.check_columns(&added).await?;
         }
+        let is_forced = self.forced == Some(id);
+        if !is_forced && self.is_listed_as_undone(record).await? {
+            return Err(LetterError::Refused(format!(
+                "a failover or a restore has undone this event. {UNDONE_ADVICE}"
+            )));
+        }
         if let Mode::DryRun = self.mode {
             return Ok(Outcome::WouldWrite);
         }
         let mut writer = RowWriter::connect(config, &letter).await?;
+        if !is_forced && writer.may_be_undone().await? {
+            let reason = "the outbox lacks this event's row, and the database has lost its slot or commits";
+            return Err(LetterError::Refused(format!(
+                "{reason}, so the event may be undone. Let pillion recover first"
+            )));
+        }
         if matches!(self.mode, Mode::Unrecorded) {
             writer.prepare_receipt().await?;
         }
@@ -238,7 +257,7 @@ impl<'a> Resolver<'a> {
                 return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
             }
         }
-        let (receipt, is_forced) = (format!("{RECEIPT_PREFIX}{id}"), self.forced == Some(id));
+        let receipt = format!("{RECEIPT_PREFIX}{id}");
         if !is_forced && writer.has_receipt(&receipt).await? {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
@@ -251,6 +270,18 @@ impl<'a> Resolver<'a> {
         writer.commit().await?;
         self.mark_replayed(id).await?;
         Ok(if is_replaced { Outcome::Replaced } else { Outcome::Wrote })
+    }
+
+    async fn is_listed_as_undone(&mut self, record: &ConsumedRecord) -> Result<bool, LetterError> {
+        let listed = match &mut self.undone {
+            Some(listed) => listed,
+            unread => unread.insert(match undone::current_records(self.client).await {
+                // A recovery by this user could not have written the list either.
+                Err(UndoneError::Forbidden) => Vec::new(),
+                read => read.map_err(|error| LetterError::Cluster(error.to_string()))?,
+            }),
+        };
+        Ok(listed.iter().any(|records| records.contains(record)))
     }
 
     fn with_copies(&self, id: LetterId) -> impl Iterator<Item = LetterId> {

@@ -35,6 +35,8 @@ pub(crate) struct TypeOptions {
     pub(super) binary: BinaryMode,
     pub(super) is_interval_string: bool,
     pub(super) is_hstore_map: bool,
+    /// Whether an infinite `timestamp` in ISO form is `infinity`, instead of Debezium's date in the year 294247.
+    pub(crate) names_infinity: bool,
     pub(super) money_fraction_digits: u8,
     pub(crate) decimal_format: DecimalFormat,
 }

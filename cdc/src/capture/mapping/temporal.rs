@@ -32,12 +32,20 @@ pub(super) enum Unit {
 /// The conversion of one temporal column.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Temporal {
-    Date { is_iso: bool },
+    Date {
+        is_iso: bool,
+    },
     Time(Unit),
     Timestamp(Unit),
+    /// A timestamp in ISO form whose infinities keep their names.
+    ReadableTimestamp,
     ZonedTime,
-    ZonedTimestamp { fraction_digits: usize },
-    Interval { is_iso: bool },
+    ZonedTimestamp {
+        fraction_digits: usize,
+    },
+    Interval {
+        is_iso: bool,
+    },
 }
 
 impl Temporal {
@@ -62,6 +70,9 @@ impl Temporal {
             ("timestamp", Unit::Millis) => (Temporal::Timestamp(unit), Kind::Int64, "Timestamp"),
             ("timestamp", Unit::Micros) => (Temporal::Timestamp(unit), Kind::Int64, "MicroTimestamp"),
             ("timestamp", Unit::Nanos) => (Temporal::Timestamp(unit), Kind::Int64, "NanoTimestamp"),
+            ("timestamp", Unit::Iso) if options.names_infinity => {
+                (Temporal::ReadableTimestamp, Kind::String, "IsoTimestamp")
+            }
             ("timestamp", Unit::Iso) => (Temporal::Timestamp(unit), Kind::String, "IsoTimestamp"),
             ("timetz", _) => (Temporal::ZonedTime, Kind::String, "ZonedTime"),
             ("timestamptz", _) => {
@@ -85,6 +96,7 @@ impl Temporal {
                 Temporal::Timestamp(Unit::Nanos) => Ok(Value::Int([i64::MAX, i64::MIN][sign])),
                 Temporal::Timestamp(_) => self.value(0, INFINITE_MICROS[sign]),
                 Temporal::Date { is_iso: true }
+                | Temporal::ReadableTimestamp
                 | Temporal::ZonedTimestamp { .. }
                 | Temporal::Interval { is_iso: true } => Ok(text.into()),
                 Temporal::Interval { is_iso: false } => Err(Problem::IntervalRange),
@@ -128,7 +140,7 @@ impl Temporal {
             }
             Temporal::Time(Unit::Iso) => Ok(iso_text(None, Some(micros), 0)),
             Temporal::ZonedTime => Ok(iso_text(None, Some(of_day), 0)),
-            Temporal::Timestamp(Unit::Iso) => Ok(iso_text(Some(day), Some(of_day), 0)),
+            Temporal::Timestamp(Unit::Iso) | Temporal::ReadableTimestamp => Ok(iso_text(Some(day), Some(of_day), 0)),
             Temporal::ZonedTimestamp { fraction_digits } => Ok(iso_text(Some(day), Some(of_day), fraction_digits)),
             Temporal::Interval { is_iso } => Interval::default().value(is_iso),
         }

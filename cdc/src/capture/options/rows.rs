@@ -86,7 +86,7 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
     Row::new("extended.headers.enabled", boolean(), "true", field!(has_extended_headers),
         "whether records have Debezium's __debezium.context headers"),
     Row::new("unavailable.value.mode", any_case(&[("placeholder", false), ("reselect", true)]),
-        "placeholder", field!(reselects),
+        "reselect", field!(reselects),
         "the replacement of an unchanged TOAST value that PostgreSQL did not send; reselect reads the current value"),
     Row::new("unavailable.value.placeholder", placeholder(), "__debezium_unavailable_value", field!(placeholder),
         "the placeholder for an unchanged TOAST value"),

@@ -78,7 +78,7 @@ pub(crate) struct Read {
     /// Whether the watermark of the scan's start is committed first.
     pub(crate) marks_start: bool,
     /// A larger table is not read.
-    pub(crate) table_bytes_max: Option<u64>,
+    pub(crate) unchecked_bytes_max: Option<u64>,
     /// Whether the table is read only if its records fit on the brokers' disks.
     pub(crate) needs_room: bool,
     /// Whether a partition that `table` does not list may be read. The topic must not depend on such a read.
@@ -88,7 +88,7 @@ pub(crate) struct Read {
 impl Read {
     /// The first chunk of a scan that publishes nothing.
     pub(crate) fn first(table: Arc<CapturedTable>, wait: Wait) -> Read {
-        let (order, upper, table_bytes_max, lower) = (None, None, None, Bound::Unbounded);
+        let (order, upper, unchecked_bytes_max, lower) = (None, None, None, Bound::Unbounded);
         Read {
             id: 0,
             table,
@@ -97,7 +97,7 @@ impl Read {
             upper,
             wait,
             marks_start: false,
-            table_bytes_max,
+            unchecked_bytes_max,
             needs_room: false,
             allows_new_partitions: false,
         }
@@ -438,7 +438,7 @@ impl Snapshotter {
         let (order, lower, upper) = (order.cloned(), lower.cloned(), upper.cloned());
         let marks_start = active.start.is_none() && (job.position.is_none() || job.since.is_none());
         active.start = active.start.or(marks_start.then_some(id));
-        let table_bytes_max = self.table_bytes_max(table.details.oid).filter(|_| order.is_none());
+        let unchecked_bytes_max = self.unchecked_bytes_max(table.details.oid).filter(|_| order.is_none());
         let oid = table.details.oid;
         let needs_room = order.is_none() && self.is_unasked(oid) && self.state.notes(oid).work != Some(Work::Deletes);
         Some(Read {
@@ -449,7 +449,7 @@ impl Snapshotter {
             upper,
             wait,
             marks_start,
-            table_bytes_max,
+            unchecked_bytes_max,
             needs_room,
             allows_new_partitions: false,
         })

@@ -32,7 +32,6 @@ pub(crate) struct SnapshotOptions {
     /// `incremental.snapshot.chunk.size`: the most rows in a chunk. Chunks are also limited in bytes.
     pub(crate) chunk_rows_max: Option<usize>,
     pub(super) resync: ResyncMode,
-    pub(super) resync_bytes_max: u64,
     /// Whether the user has listed `t` in `skipped.operations`.
     pub(crate) keeps_removed_rows: bool,
     /// Whether `skipped.operations` has `d`.
@@ -52,9 +51,7 @@ pub(crate) static SETTINGS: Table<SnapshotOptions, OptionError> = Table::new(|| 
     Row::new("incremental.snapshot.chunk.size", rows(), "", field!(chunk_rows_max),
         "the maximum number of rows that a snapshot reads at a time; chunks are also limited in bytes"),
     Row::new("resync.mode", resync_mode(), "auto", field!(resync),
-        "whether a table whose records may differ from its rows is published again; auto only reports it with snapshot.mode=no_data, above resync.max.bytes, and if the connector began without tracking schema changes"),
-    Row::new("resync.max.bytes", number(0..=i128::from(i64::MAX)).kind(Kind::Long), "1073741824", field!(resync_bytes_max),
-        "the size of the largest table that resync.mode=auto resynchronizes"),
+        "whether a table whose records may differ from its rows is published again; auto only reports it with snapshot.mode=no_data, if its records may not fit on the brokers' disks, and if the connector began without tracking schema changes"),
 ]);
 
 fn mode() -> Parser<Mode> {

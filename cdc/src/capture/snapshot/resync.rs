@@ -11,6 +11,7 @@ use crate::postgres::{Lsn, TableName};
 /// The wait for a table's next migration, which exceeds the interval of the catalog checks, and the limit for a burst.
 const SETTLE_DELAY: Duration = Duration::from_secs(8);
 const SETTLE_DELAY_MAX: Duration = Duration::from_secs(300);
+const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
 
 impl Snapshotter {
     /// The records of the table `oid` can no longer be trusted to equal its rows.
@@ -56,25 +57,7 @@ impl Snapshotter {
 
     /// Takes the number of partitions that get a change's records. Only a truncate has another number than 1.
     pub(crate) fn note_truncate(&mut self, oid: u32, partitions: i32) {
-        match partitions {
-            0 => self.mark_stale(oid, Cause::Truncated),
-            1 => {}
-            _ => self.truncated_in_several_partitions(oid),
-        }
-    }
-
-    /// Several partitions get a record of the table's truncate. A sink empties its copy at each of them, and may thereby remove
-    /// newer rows of another partition, so the rows are published again.
-    fn truncated_in_several_partitions(&mut self, oid: u32) {
-        let Some(table) = self.tables.get(&oid).filter(|_| self.options.owes_truncates) else { return };
-        tracing::warn!(
-            table = %table.name,
-            "the truncate is published in every partition, because deletes would miss rows. A sink that empties its whole copy \
-             at each of these records can lose newer rows. A topic with one partition avoids that"
-        );
-        self.mark_stale(oid, Cause::Truncated);
-        if self.state.stale().contains_key(&oid) {
-            self.add_work(oid, Work::Both);
+        if partitions == 0 {
             self.mark_stale(oid, Cause::Truncated);
         }
     }
@@ -181,11 +164,11 @@ impl Snapshotter {
             && self.state.stale().get(&oid).is_some_and(|stale| !matches!(stale.0, Cause::Request | Cause::Unfinished))
     }
 
-    /// The size above which a table is only reported.
-    pub(super) fn table_bytes_max(&self, oid: u32) -> Option<u64> {
+    /// The size of the records above which a table is only reported if the brokers' free space is unknown.
+    pub(super) fn unchecked_bytes_max(&self, oid: u32) -> Option<u64> {
         let Stale(cause, stage) = *self.state.stale().get(&oid)?;
         let is_limited = stage == Stage::Rows && !cause.is_urgent() && !self.is_owed(cause);
-        (is_limited && self.options.resync == ResyncMode::Auto).then_some(self.options.resync_bytes_max)
+        (is_limited && self.options.resync == ResyncMode::Auto).then_some(UNCHECKED_BYTES_MAX)
     }
 
     /// The reason for which the options allow no deletes in the table `oid`.

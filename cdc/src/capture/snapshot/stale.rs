@@ -8,9 +8,6 @@ use crate::postgres::TableName;
 /// The cause and the fix for a table that cannot be snapshotted.
 pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
 
-/// The warning after a truncate whose record may be in several partitions.
-const LAGGING_SINKS: &str = "If a truncate went to several partitions, a sink that was behind may have lost rows, and so may a new one. Let every sink catch up before you resynchronize";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Stale(pub(crate) Cause, pub(crate) Stage);
 
@@ -134,7 +131,7 @@ impl Cause {
         }
     }
 
-    /// Whether the resynchronization starts at once, and whatever `resync.max.bytes` says.
+    /// Whether the resynchronization starts at once, even if the brokers' free space is unknown.
     pub(super) fn is_urgent(self) -> bool {
         matches!(self, Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished)
     }
@@ -181,7 +178,7 @@ impl Stale {
                 )
             }
             Stage::Held(Hold::Size) => format!(
-                "The table is larger than resync.max.bytes, or its records may not fit on the brokers' disks. Check their free space and run {resync}"
+                "The table's records may not fit on the brokers' disks. Check their free space and run {resync}"
             ),
             Stage::Held(Hold::Stopped) => format!("Its snapshot was stopped. Run {resync}"),
             Stage::Held(Hold::Skipped) => format!(
@@ -208,18 +205,7 @@ impl Stale {
                 missing("retention has removed records from the topic", &retention_fix(options, &resync))
             }
         };
-        let next = if self.may_follow_truncate_records(options) { format!("{LAGGING_SINKS}. {next}") } else { next };
         Staleness { state: StaleState::Reported, reason: format!("{}. {next}", cause.text()) }
-    }
-
-    /// Whether the table is held for a reason that also puts a truncate's record into every partition.
-    fn may_follow_truncate_records(self, options: &SnapshotOptions) -> bool {
-        let Stale(Cause::Truncated | Cause::Request, Stage::Held(hold)) = self else { return false };
-        let prevents_deletes = matches!(
-            hold,
-            Hold::IncompleteTruncate | Hold::Retention | Hold::Unreadable | Hold::NotUnique | Hold::Skipped
-        );
-        options.owes_truncates && prevents_deletes
     }
 }
 
@@ -248,17 +234,6 @@ mod tests {
             options.set(name, value).unwrap().unwrap();
         }
         Stale(cause, Stage::Held(hold)).describe(&"public.items".parse().unwrap(), true, &options.snapshot).reason
-    }
-
-    #[test]
-    fn every_report_after_a_truncates_records_says_that_sinks_must_catch_up() {
-        for hold in [Hold::IncompleteTruncate, Hold::Retention, Hold::Unreadable, Hold::NotUnique, Hold::Skipped] {
-            for cause in [Cause::Truncated, Cause::Request] {
-                let text = advice(&[("skipped.operations", "none")], cause, hold);
-                assert!(text.contains(LAGGING_SINKS) && !text.contains("rebuild its"), "{text}");
-                assert!(!advice(&[], cause, hold).contains(LAGGING_SINKS));
-            }
-        }
     }
 
     #[test]

@@ -63,19 +63,17 @@ fn before_has_what_the_replica_identity_has() {
 }
 
 #[test]
-fn a_truncate_has_a_record_where_all_rows_share_its_partition_or_deletes_would_be_incomplete() {
-    let spread =
-        crate::capture::TruncatedTopic { partitions: 3, is_compacted: false, has_key: true, can_delete_all: true };
-    let mut topics = [spread; 5];
+fn a_truncate_has_a_record_where_all_rows_share_its_partition() {
+    let spread = crate::capture::TruncatedTopic { partitions: 3, is_compacted: false, has_key: true };
+    let mut topics = [spread; 4];
     topics[1].partitions = 1;
     topics[2].has_key = false;
-    topics[3].can_delete_all = false;
-    (topics[4].can_delete_all, topics[4].is_compacted) = (false, true);
+    (topics[3].partitions, topics[3].is_compacted) = (1, true);
 
     let mut options = CaptureOptions::default();
-    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [0, 1, 1, 3, 0]);
+    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [0, 1, 1, 0]);
     options.set("truncate.event.mode", "every-partition").unwrap().unwrap();
-    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [3, 1, 3, 3, 3]);
+    assert_eq!(topics.map(|topic| options.truncated_partitions(topic)), [3, 1, 3, 1]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use pillion_client::{AdminError, ErrorCode};
 
 use super::bound::{Bound, CLOCK_MARGIN_MS, COMMIT_MS, DAY_MS, Verdict};
 use super::diagnosis::Diagnosis;
@@ -24,7 +25,7 @@ use crate::postgres::Lsn;
 use crate::preflight::schemas::with_schemas;
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::progress::gap::Gap;
-use crate::readback::{Entry, Sorter};
+use crate::readback::{Entry, Extent, Sorter};
 use crate::router::{Poison, PoisonContent, Router};
 use crate::undone::{self, Records, UndoneError};
 
@@ -324,7 +325,11 @@ async fn scan(
 /// The connector's dead letters since the bound, under any system id.
 async fn letters(attempt: &Attempt<'_>, outbox: &Outbox<'_>, bound: &Bound) -> Result<HashSet<u128>> {
     let (config, mut letters) = (attempt.connector, HashSet::new());
-    if config.on_error != OnError::DeadLetter {
+    // A connector that has never written a letter may lack the right to that topic.
+    let is_denied = |error: AdminError| error.error_code() == Some(ErrorCode::TopicAuthorizationFailed);
+    if config.on_error != OnError::DeadLetter
+        && Extent::of(&attempt.client, &config.dead_letter_topic).await.is_err_and(is_denied)
+    {
         return Ok(letters);
     }
     let from_ms = bound.time_ms - CLOCK_MARGIN_MS - if bound.xid.is_some() { 0 } else { DAY_MS };
@@ -370,7 +375,7 @@ async fn undone_records(
     };
     let found_now = losses.map_or(&[][..], Losses::records);
     let own = own_topics(attempt, diagnosis).await?;
-    let is_own = |it: &&Records| own.contains(&it.topic);
+    let is_own = |it: &&Records| own.contains(&it.topic) && it.topic != attempt.connector.dead_letter_topic;
     let earlier = Vec::from_iter(records.iter().filter(is_own).filter(|it| !found_now.contains(it)));
     let returned = Box::pin(ReturnedRows::find(attempt, outbox, &earlier)).await?;
     records.extend_from_slice(found_now);

@@ -14,8 +14,9 @@ use super::error::Result;
 use super::outbox::Outbox;
 use super::tails::{self, header};
 use super::{Attempt, Doubt};
+use crate::progress::SourceName;
 use crate::progress::anchor::Anchor;
-use crate::publish::authorship;
+use crate::publish::{authorship, republished};
 use crate::readback::{Extent, TopicReader};
 use crate::setup::notes::DatabaseNote;
 use crate::undone::{self, ENTRY_RANGES_MAX, Finding, Records};
@@ -90,6 +91,9 @@ struct Seen {
     id: Option<String>,
     /// Whether an earlier recovery, or an earlier attempt of this one, has listed it.
     is_listed: bool,
+    /// For a dead letter or a republished copy, a time at which its row existed. Such a record is listed if it is undone,
+    /// but is no evidence about the fork.
+    secondary_ms: Option<i64>,
 }
 
 impl Times {
@@ -160,6 +164,8 @@ impl Losses {
             attempt,
             outbox: &outbox,
             producers,
+            source: SourceName { system_id: stored.progress.system_id.clone(), slot: connector.slot.clone() }
+                .transactional_id(),
             times: fork.times(outbox.now_ms.saturating_sub(retention_ms)),
             published_ms: diagnosis.assessment.bound.published_ms,
             last_present_ms: i64::MIN,
@@ -167,10 +173,14 @@ impl Losses {
             losses: Self { ranges: known.iter().map(|records| records.ranges.len()).sum(), ..Self::default() },
             known,
         };
-        for topic in stored.own_topics(client.admin().list_topics().await?) {
-            if topic.name != connector.dead_letter_topic {
-                search.topic(&topic.name, &topic.topic_id.to_string()).await?;
-            }
+        let (letters, others): (Vec<_>, _) = client
+            .admin()
+            .list_topics()
+            .await?
+            .into_iter()
+            .partition(|topic| topic.name == connector.dead_letter_topic);
+        for topic in stored.own_topics(others).into_iter().chain(letters) {
+            search.topic(&topic.name, &topic.topic_id.to_string()).await?;
         }
         outbox.client.batch_execute("COMMIT").await?;
         Ok(search.losses.conclude(fork, search.first_undone_ms, search.last_present_ms))
@@ -275,6 +285,9 @@ impl Losses {
     }
 
     fn count_event(&mut self, record: &Seen) {
+        if record.secondary_ms.is_some() {
+            return;
+        }
         self.count += 1;
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.extend(record.id.clone());
@@ -286,6 +299,8 @@ struct Search<'a> {
     attempt: &'a Attempt<'a>,
     outbox: &'a Outbox<'a>,
     producers: BTreeSet<i64>,
+    /// The connector's name in the former history.
+    source: String,
     /// The records that an earlier recovery has listed.
     known: Vec<Records>,
     times: Times,
@@ -312,12 +327,20 @@ impl Search<'_> {
         while let Some(records) = reader.next().await? {
             let own = authorship::offsets_of(client, &records, &self.producers).await?;
             let is_own = |record: &ConsumedRecord| own.iter().any(|offsets| offsets.contains(&record.offset));
-            seen.extend(records.iter().map(|record| Seen {
-                partition: record.partition,
-                offset: record.offset,
-                time_ms: record.timestamp_ms,
-                id: header(record, "id").filter(|_| is_own(record)).map(tails::id_text),
-                is_listed: self.known.iter().any(|known| known.contains(record)),
+            seen.extend(records.iter().map(|record| {
+                let copied_ms = republished::copied_at_ms(record, &self.source);
+                Seen {
+                    partition: record.partition,
+                    offset: record.offset,
+                    time_ms: record.timestamp_ms,
+                    id: header(record, "id").filter(|_| is_own(record) || copied_ms.is_some()).map(tails::id_text),
+                    is_listed: self.known.iter().any(|known| known.contains(record)),
+                    secondary_ms: if topic == connector.dead_letter_topic {
+                        Some(record.timestamp_ms)
+                    } else {
+                        copied_ms
+                    },
+                }
             }));
             if seen.len() >= LOOKUP_RECORDS {
                 self.judge((topic, topic_id), std::mem::take(&mut seen), &mut follows_undone).await?;
@@ -339,8 +362,9 @@ impl Search<'_> {
                 Some(id) if without_earlier_row.contains(id) => Row::WrittenAgain,
                 _ => Row::Present,
             };
-            let verdict = self.times.verdict(record.time_ms, row);
+            let verdict = self.times.verdict(record.secondary_ms.unwrap_or(record.time_ms), row);
             match verdict {
+                _ if record.secondary_ms.is_some() => {}
                 Verdict::Undone if record.is_listed => self.losses.count_event(record),
                 Verdict::Undone => {
                     self.first_undone_ms = Some(self.first_undone_ms.unwrap_or(i64::MAX).min(record.time_ms));
@@ -418,7 +442,7 @@ mod tests {
     #[test]
     fn the_ranges_of_earlier_recoveries_count_towards_the_limit() {
         let mut losses = Losses { ranges: RANGES_MAX - 1, ..Losses::default() };
-        let record = |offset| Seen { partition: 0, offset, time_ms: 0, id: None, is_listed: false };
+        let record = |offset| Seen { partition: 0, offset, time_ms: 0, id: None, is_listed: false, secondary_ms: None };
         assert!(losses.add(("t", "id"), &record(1), false) && losses.add(("t", "id"), &record(2), true));
         assert!(!losses.add(("t", "id"), &record(4), false) && losses.unclear.is_some());
     }
@@ -429,7 +453,7 @@ mod tests {
         for (partition, offset, follows_undone) in [(0, 3, false), (0, 5, true), (0, 8, false), (1, 2, true)] {
             losses.add(
                 ("t", "id"),
-                &Seen { partition, offset, time_ms: offset, id: None, is_listed: false },
+                &Seen { partition, offset, time_ms: offset, id: None, is_listed: false, secondary_ms: None },
                 follows_undone,
             );
         }

@@ -1,28 +1,25 @@
 //! Messages of the stream, row by row: routed and sent, passed over because they are published already, or poison.
 
-use std::error::Error;
+mod unpublishable;
+
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pillion_trace_context::causes;
-use tokio::time::Instant;
 
 use super::Via;
-use super::reader::{OpenTransaction, Reader};
+use super::reader::Reader;
 use super::tables::{Table, TableState, Tables, shared_prefix, unknown_table};
 use super::writer::Writer;
 use crate::catalog::Membership;
-use crate::config::OnError;
 use crate::connector::added_tables;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;
 use crate::postgres::pgoutput::{Cell, Message, Operation};
 use crate::postgres::{ControlError, Lsn};
-use crate::progress::SourceName;
 use crate::publish::Publisher;
-use crate::router::{LayoutError, OutboxEvent, Poison, PoisonContent, RouteError};
+use crate::router::{LayoutError, OutboxEvent, PoisonContent, RouteError};
 use crate::source::{ReplicationError, ReplicationSession, of_control};
 use crate::status::ignored_messages::USUAL_PREFIX;
 
@@ -152,14 +149,14 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         self.writer.renumber_refusal(&position);
         let poison = PoisonContent::Row { layout: &layout, row };
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
-            return self.poison(position, refusal.reason.into(), poison).await;
+            return self.poison(position, refusal.reason.into(), poison, Some(relation_id)).await;
         }
         if let Some((error, _)) = &unfit {
-            return self.poison(position, LayoutError::clone(error).into(), poison).await;
+            return self.poison(position, LayoutError::clone(error).into(), poison, None).await;
         }
         if membership == Membership::Unknown {
             let reason = unknown_table(&position.table);
-            return self.poison(position, reason.into(), poison).await;
+            return self.poison(position, reason.into(), poison, None).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
         let mut context_error = None;
@@ -176,10 +173,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         }
         match routed {
             Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
-                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
+                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison, Some(relation_id))).await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
-            Err(error) => self.poison(position, error.into(), poison).await,
+            Err(error) => self.poison(position, error.into(), poison, Some(relation_id)).await,
         }
     }
 
@@ -225,7 +222,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             if self.is_published(&position, || None)? {
                 return Ok(());
             }
-            return self.poison(position, RouteError::NotTransactional.into(), poison).await;
+            return self.poison(position, RouteError::NotTransactional.into(), poison, None).await;
         }
         let (position, commit_time_micros) = self.reader.next_row(table)?;
         if self.is_published(&position, || None)? {
@@ -237,10 +234,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return Err(Ended::Fatal(shared_prefix(&self.via.connector.message_prefix, &slot)));
         }
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
-            return self.poison(position, refusal.reason.into(), poison).await;
+            return self.poison(position, refusal.reason.into(), poison, None).await;
         }
         if let Some(bytes) = cut_from {
-            return self.poison(position, RouteError::TooLarge { bytes }.into(), poison).await;
+            return self.poison(position, RouteError::TooLarge { bytes }.into(), poison, None).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
         let mut context_error = None;
@@ -249,10 +246,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         self.note_context(routed.as_ref().ok(), context_error, &position, time_ms);
         match routed {
             Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
-                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
+                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison, None)).await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
-            Err(error) => self.poison(position, error.into(), poison).await,
+            Err(error) => self.poison(position, error.into(), poison, None).await,
         }
     }
 
@@ -272,65 +269,12 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         position: RowPosition,
         commit_time_micros: i64,
         content: PoisonContent<'_>,
+        relation_id: Option<u32>,
     ) -> Result<(), Ended> {
         match self.writer.foreseen_refusal(&event, &position, commit_time_micros).await? {
-            Some(reason) => self.poison(position, reason.into(), content).await,
+            Some(reason) => self.poison(position, reason, content, relation_id).await,
             None => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
         }
-    }
-
-    /// A row no record can be made of, or whose record the broker refuses.
-    async fn poison(
-        &mut self,
-        position: RowPosition,
-        reason: Box<dyn Error + Send + Sync>,
-        content: PoisonContent<'_>,
-    ) -> Result<(), Ended> {
-        let id = match content {
-            PoisonContent::Row { layout, row } => layout.id_of(row),
-            _ => None,
-        };
-        let position = RowPosition { id, ..position };
-        let is_final = self.writer.refusal(&position).is_some_and(|refusal| refusal.is_final);
-        if self.via.connector.on_error != OnError::DeadLetter {
-            self.via.relay.reject(self.via.router.trace_of(&content), &position, Some(causes::text(&*reason)));
-        }
-        match self.via.connector.on_error {
-            OnError::Skip => {
-                self.writer.skip(position, &*reason);
-                // Rows that are left out take time too, and the cluster's transaction may be open all the while.
-                let is_due = self.reader.transaction().is_some() && self.writer.is_commit_due(Instant::now());
-                if is_due { self.writer.commit().await } else { Ok(()) }
-            }
-            OnError::DeadLetter if !is_final => self.dead_letter(position, &*reason, content).await,
-            OnError::Stop | OnError::DeadLetter => Err(Ended::Fatal(ConnectorError::Row { position, reason })),
-        }
-    }
-
-    async fn dead_letter(
-        &mut self,
-        position: RowPosition,
-        reason: &(dyn Error + Send + Sync),
-        content: PoisonContent<'_>,
-    ) -> Result<(), Ended> {
-        let reason = causes::text(reason);
-        let topic: Arc<str> = self.via.connector.dead_letter_topic.as_str().into();
-        tracing::warn!(row = %position, reason, %topic, "row sent to the dead-letter topic (on.error=dead-letter)");
-        let commit_time_micros = self.reader.transaction().map_or(0, OpenTransaction::commit_time_micros);
-        let source =
-            SourceName { system_id: self.writer.committed().system_id.clone(), slot: self.via.connector.slot.clone() };
-        let poison = Poison {
-            source: &source.transactional_id(),
-            reason: &reason,
-            table: &position.table,
-            commit_lsn: position.commit_lsn,
-            ordinal: position.ordinal,
-            commit_time_ms: commit_time_micros.div_euclid(1000),
-            content,
-        };
-        let event = self.via.router.dead_letter(&topic, &poison);
-        self.writer.count_dead_letter();
-        self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await
     }
 }
 

@@ -208,16 +208,16 @@ impl<'a, P: Publisher> Writer<'a, P> {
         event: &OutboxEvent,
         position: &RowPosition,
         commit_time_micros: i64,
-    ) -> Result<Option<String>, Ended> {
+    ) -> Result<Option<Box<dyn Error + Send + Sync>>, Ended> {
         self.via.connector.status.received(commit_time_micros.div_euclid(1000));
         match self.ensure_topic(&event.topic).await {
-            Err(PublishError::RecordRefused(cause)) => return Ok(Some(causes::text(&*cause))),
+            Err(PublishError::RecordRefused(cause)) => return Ok(Some(cause)),
             ensured => ensured.map_err(|error| not_sent(position.clone(), error))?,
         }
         if !super::rows::may_be_refused(event) {
             return Ok(None);
         }
-        Ok(self.liveness.warn_if_slow(self.publisher.foreseen_refusal(event)).await)
+        Ok(self.liveness.warn_if_slow(self.publisher.foreseen_refusal(event)).await.map(Into::into))
     }
 
     /// Sends the record of a row, and commits if its transaction has to be split here.
@@ -307,6 +307,11 @@ impl<'a, P: Publisher> Writer<'a, P> {
     pub(super) async fn partition_count(&mut self, topic: &Arc<str>) -> Result<usize, Ended> {
         self.ensure_topic(topic).await.map_err(not_committed)?;
         self.liveness.warn_if_slow(self.publisher.partition_count(topic)).await.map_err(not_committed)
+    }
+
+    /// See [`Publisher::set_compactable_topics`].
+    pub(super) fn set_compactable_topics(&mut self, topics: BTreeSet<String>) {
+        self.publisher.set_compactable_topics(topics);
     }
 
     /// The cluster's client, if the publisher has one.

@@ -13,11 +13,13 @@ mod partition_counts;
 pub(crate) mod predecessor;
 pub(crate) mod progress_topic;
 mod recreated;
+pub(crate) mod republished;
 mod topic_room;
 mod topic_rules;
 mod topics;
 mod transactional;
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -68,6 +70,8 @@ pub(crate) struct KafkaPublisher {
     producer: KafkaProducer,
     status: Status,
     dead_letter_topic: String,
+    /// The connector on whose behalf it publishes copies, if it does.
+    republished_by: Option<String>,
 }
 
 enum KafkaProducer {
@@ -240,7 +244,8 @@ impl Cluster for KafkaCluster {
             }
         };
         let (status, dead_letter_topic) = (self.connector.status.clone(), self.connector.dead_letter_topic.clone());
-        Ok(KafkaPublisher { client, topics, producer, status, dead_letter_topic })
+        let republished_by = self.is_republishing.then(|| source.transactional_id());
+        Ok(KafkaPublisher { client, topics, producer, status, dead_letter_topic, republished_by })
     }
 
     fn note_failure(&self, error: &PublishError) {
@@ -297,6 +302,10 @@ impl Publisher for KafkaPublisher {
         }
     }
 
+    fn set_compactable_topics(&mut self, topics: BTreeSet<String>) {
+        self.topics.compactable = topics;
+    }
+
     async fn ensure_topic(&mut self, topic: &str) -> Result<(), PublishError> {
         self.topics.ensure_if_room(topic).await
     }
@@ -334,7 +343,8 @@ impl Publisher for KafkaPublisher {
         {
             self.status.progress().letter_sent(position);
         }
-        let (bytes, record) = (event.size(), record(event));
+        let (bytes, mut record) = (event.size(), record(event));
+        record.headers.extend(self.republished_by.as_deref().map(republished::header));
         let handle = match &mut self.producer {
             KafkaProducer::Idempotent(producer) => Some(producer.send(record).await.map_err(of_produce)?),
             KafkaProducer::Transactional(transactions) => transactions.send(record, bytes, asked).await?,

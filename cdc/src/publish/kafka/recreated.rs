@@ -1,7 +1,7 @@
 //! A deleted topic that another client has recreated, usually by automatic creation with the cluster's defaults.
 
 use pillion_client::{
-    Admin, AdminError, ConfigChange, ConfigOperation, ConfigResource, ConfigSource, NewTopic, Offset,
+    Admin, AdminError, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource, NewTopic, Offset,
 };
 
 use super::CREATE_TIMEOUT;
@@ -14,7 +14,7 @@ use crate::publish::PublishError;
 /// [`PublishError::Refused`] with the cause if the cluster does not allow it.
 pub(super) async fn restore(admin: &Admin, wanted: &NewTopic, partitions: usize) -> Result<(), PublishError> {
     let restoring = async {
-        restore_configs(admin, wanted).await?;
+        restore_configs(admin, wanted, &[]).await?;
         restore_partitions(admin, wanted, partitions).await
     };
     restoring.await.map_err(|error| match error.error_code().is_some_and(|code| !code.is_retriable()) {
@@ -30,8 +30,8 @@ pub(super) async fn restore(admin: &Admin, wanted: &NewTopic, partitions: usize)
     })
 }
 
-/// Gives a topic the settings of `wanted`, except those that it has its own value for.
-pub(super) async fn restore_configs(admin: &Admin, wanted: &NewTopic) -> Result<(), AdminError> {
+/// Gives a topic the settings of `wanted`, except those that it has its own value for and that are not `overridden`.
+pub(super) async fn restore_configs(admin: &Admin, wanted: &NewTopic, overridden: &[&str]) -> Result<(), AdminError> {
     if wanted.configs.is_empty() {
         return Ok(());
     }
@@ -40,7 +40,8 @@ pub(super) async fn restore_configs(admin: &Admin, wanted: &NewTopic) -> Result<
     let actual = described.map_or(Ok(Vec::new()), |configs| configs.result)?;
     let missing = wanted.configs.iter().filter(|(name, value)| {
         let entry = actual.iter().find(|entry| entry.name == *name);
-        entry.is_none_or(|entry| entry.source != ConfigSource::Topic && entry.value.as_ref() != Some(value))
+        let is_kept = |entry: &ConfigEntry| entry.source == ConfigSource::Topic && !overridden.contains(&name.as_str());
+        entry.is_none_or(|entry| !is_kept(entry) && entry.value.as_ref() != Some(value))
     });
     let set = |(name, value): (String, String)| ConfigChange { name, operation: ConfigOperation::Set(value) };
     let changes: Vec<_> = missing.cloned().map(set).collect();

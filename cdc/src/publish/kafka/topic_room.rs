@@ -1,14 +1,14 @@
 //! Decides whether an outbox row may create its topic.
 //!
 //! A row names its topic, so a bad deploy can name thousands. They would use up the broker's partitions, and exceed the number
-//! that a subscription reads. With `on.error=dead-letter`, such rows become dead letters, and the rows of existing topics continue.
+//! that a subscription reads. By default, such rows become dead letters, and the rows of existing topics continue.
 
 use std::time::{Duration, Instant};
 
 use pillion_client::{AdminError, ErrorCode, TopicListing};
 
-use crate::config::{ConnectorConfig, OnError};
-use crate::publish::PublishError;
+use crate::config::ConnectorConfig;
+use crate::publish::{NoRoom, PublishError};
 
 /// The partitions in the cluster from which the dead-letter topic is created in advance, while there is still room for it.
 const CROWDED_PARTITIONS: usize = 16;
@@ -38,7 +38,7 @@ impl TopicRoom {
     /// `None` if the connector creates topics without a check.
     pub(super) fn of(config: &ConnectorConfig) -> Option<Self> {
         let (partitions_max, has_dead_letters) =
-            (config.kafka.routed_partitions_max, config.on_error == OnError::DeadLetter);
+            (config.kafka.routed_partitions_max, config.on_error.writes_dead_letters());
         let (prefix, suffix) = fixed_ends(&config.router.topic_replacement);
         let is_checked = !config.capture.is_enabled() && (has_dead_letters || partitions_max.is_some());
         is_checked.then_some(Self { prefix, suffix, partitions_max, has_dead_letters, refusal: None })
@@ -72,7 +72,7 @@ impl TopicRoom {
 
     /// A valid event may meet a full cluster too, so `on.error=skip` must not drop it.
     fn error(&self, topic: &str, reason: &str) -> PublishError {
-        let message = format!("topic {topic} cannot be created: {reason}").into();
+        let message = NoRoom { topic: topic.to_owned(), reason: reason.to_owned() }.into();
         if self.has_dead_letters { PublishError::RecordRefused(message) } else { PublishError::Refused(message) }
     }
 }

@@ -4,6 +4,7 @@
 
 use pillion_client::ConfigEntry;
 
+use crate::config::EVENT_OVERHEAD;
 use crate::router::{OutboxEvent, SIZE_LIMITS};
 
 /// The default foresees nothing.
@@ -22,18 +23,29 @@ impl TopicRules {
         }
     }
 
+    /// Whether the topic's size limit may be too low for this event, and is below `wanted_bytes`, which suffices.
+    pub(super) fn needs_raising(&self, event: &OutboxEvent, wanted_bytes: usize) -> bool {
+        let bytes = content_bytes(event);
+        let is_too_low = |limit: usize| limit < wanted_bytes && limit < bytes + EVENT_OVERHEAD;
+        bytes <= wanted_bytes && self.batch_bytes_max.is_some_and(is_too_low)
+    }
+
     /// Why the topic will not take this event, if that is sure.
     pub(super) fn refusal(&self, event: &OutboxEvent) -> Option<String> {
         let topic = &event.topic;
         if self.is_compacted && event.key.is_none() {
             return Some(format!("the record has no key, but the compacted topic {topic} requires one"));
         }
-        // Compression is not counted, so the limit does not depend on the content.
-        let parts = [&event.key, &event.value].into_iter().chain(event.headers.iter().map(|header| &header.value));
-        let bytes: usize = parts.flatten().map(bytes::Bytes::len).sum();
+        let bytes = content_bytes(event);
         let limit = self.batch_bytes_max.filter(|limit| bytes > *limit)?;
         Some(format!(
-            "a record of {bytes} bytes is too large for {topic}; raise its max.message.bytes, which is {limit}. {SIZE_LIMITS}"
+            "a record of {bytes} bytes is too large for {topic}, whose max.message.bytes is {limit}. {SIZE_LIMITS}"
         ))
     }
+}
+
+/// Compression is not counted, so a limit does not depend on the content.
+fn content_bytes(event: &OutboxEvent) -> usize {
+    let parts = [&event.key, &event.value].into_iter().chain(event.headers.iter().map(|header| &header.value));
+    parts.flatten().map(bytes::Bytes::len).sum()
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use pillion_client::{
-    Admin, AdminError, Client, ConfigResource, ErrorCode, Header, NewTopic, Offset, TopicListing, partition_of_key,
+    Admin, AdminError, Client, ConfigChange, ConfigOperation, ConfigResource, ErrorCode, Header, NewTopic, Offset,
+    TopicListing, partition_of_key,
 };
+use pillion_trace_context::causes;
 use tokio::time::Instant;
 
 use super::creation::create_topic;
@@ -33,6 +35,10 @@ const LOOK_PAUSE: Duration = Duration::from_millis(10);
 /// consumer's automatic commits, and ends before the connector counts as stalled.
 const READERS_TIMEOUT: Duration = Duration::from_secs(15);
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
+/// The time that the brokers of a Kafka cluster get to apply a topic's new setting.
+const CONFIG_DELAY: Duration = Duration::from_millis(500);
+
 #[derive(Clone, Copy)]
 struct Counted {
     /// The partitions that get keyed records.
@@ -52,6 +58,8 @@ pub(super) struct Topics {
     rules: BTreeMap<Arc<str>, TopicRules>,
     partition_counts: Arc<Mutex<PartitionCounts>>,
     max_request_size: Option<usize>,
+    /// The `max.message.bytes` that a topic gets once an event needs it, if `max.event.bytes` was raised.
+    raised_batch_bytes: Option<usize>,
     /// The partitions that this publisher has counted, by topic.
     counted: BTreeMap<Arc<str>, Counted>,
     status: Status,
@@ -62,6 +70,8 @@ pub(super) struct Topics {
     /// Missing topics that the cluster has refused to create for [`ids`](Self::ids).
     refused: BTreeSet<Arc<str>>,
     room: Option<TopicRoom>,
+    /// See [`Publisher::set_compactable_topics`](crate::publish::Publisher::set_compactable_topics).
+    pub(super) compactable: BTreeSet<String>,
 }
 
 impl Topics {
@@ -75,12 +85,14 @@ impl Topics {
             rules: BTreeMap::new(),
             partition_counts,
             max_request_size: connector.kafka.max_request_size,
+            raised_batch_bytes: connector.raised_record_bytes(),
             counted: BTreeMap::new(),
             status: connector.status.clone(),
             declared: connector.kafka.declared_topics.clone(),
             may_move_keys: !connector.kafka.keeps_original_partitions && !connector.capture.is_enabled(),
             refused: BTreeSet::new(),
             room: TopicRoom::of(connector),
+            compactable: BTreeSet::new(),
         }
     }
 
@@ -135,20 +147,27 @@ impl Topics {
         }
         is_new = is_new || self.create(self.wanted(topic)).await?;
         self.status.add_destination(topic);
-        if !is_new && self.declared.contains_key(topic) {
-            self.configure_if_unused(&lasting).await?;
+        if !is_new && !lasting.configs.is_empty() {
+            match self.configure_if_unused(&lasting).await {
+                // A user who may write to a topic need not be allowed to alter it. Doctor reports rows that will expire.
+                Err(error) if error.error_code().is_some_and(|code| !code.is_retriable()) => {
+                    tracing::warn!(topic, reason = causes::text(&error), "the topic's settings cannot be applied");
+                }
+                configured => configured.map_err(of_admin)?,
+            }
         }
         self.identify(topic, is_new, [self.wanted(topic)]).await
     }
 
-    /// Applies the settings to a declared topic that has never had a record.
-    async fn configure_if_unused(&self, wanted: &NewTopic) -> Result<(), PublishError> {
-        let ends = self.admin.list_offsets(&wanted.name, Offset::Latest).await.map_err(of_admin)?;
+    /// Applies the settings to a topic that has never had a record, whoever has created it. Its partitions stay, because
+    /// consumers may already have been assigned them.
+    async fn configure_if_unused(&self, wanted: &NewTopic) -> Result<(), AdminError> {
+        let ends = self.admin.list_offsets(&wanted.name, Offset::Latest).await?;
         if ends.iter().any(|end| end.offset != Some(0)) {
             return Ok(());
         }
-        // Its partitions stay, because consumers may already have been assigned them.
-        recreated::restore_configs(&self.admin, wanted).await.map_err(of_admin)
+        let overridden: &[&str] = if self.compactable.contains(&wanted.name) { &[CLEANUP_POLICY] } else { &[] };
+        recreated::restore_configs(&self.admin, wanted, overridden).await
     }
 
     /// See [`Publisher::topic_ids`](crate::publish::Publisher::topic_ids).
@@ -189,6 +208,10 @@ impl Topics {
             let limits = ["retention.ms", "retention.bytes"];
             configs.retain(|(name, _)| !limits.contains(&name.as_str()));
             configs.extend(limits.map(|name| (name.to_owned(), "-1".to_owned())));
+        }
+        let chooses_retention = |(name, _): &(String, String)| name == CLEANUP_POLICY || name.starts_with("retention.");
+        if self.compactable.contains(topic) && !configs.iter().any(chooses_retention) {
+            configs.push((CLEANUP_POLICY.to_owned(), "compact".to_owned()));
         }
         let partitions = self.declared.get(topic).copied().flatten().unwrap_or(partitions);
         NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }
@@ -310,23 +333,45 @@ impl Topics {
                 "a record of {bytes} bytes is larger than max.request.size, which is {limit}. {SIZE_LIMITS}"
             ));
         }
-        if self.rules.get(&event.topic).is_some_and(|rules| rules.refusal(event).is_none()) {
+        let raised = |rules: &TopicRules| self.raised_batch_bytes.filter(|bytes| rules.needs_raising(event, *bytes));
+        if self.rules.get(&event.topic).is_some_and(|rules| rules.refusal(event).is_none() && raised(rules).is_none()) {
             return None;
         }
-        let described = self.admin.describe_configs(vec![ConfigResource::Topic(event.topic.to_string())]).await;
-        let rules = match described.ok().and_then(|mut described| described.pop()).map(|configs| configs.result) {
-            Some(Ok(configs)) => TopicRules::of(&configs),
-            // Producing may be allowed where describing is not.
-            Some(Err(error)) if error.error_code().is_some_and(|code| !code.is_retriable()) => TopicRules::default(),
-            // The cluster is away, or the topic so new that not every broker knows it.
-            _ => return None,
-        };
+        let mut rules = self.describe_rules(&event.topic).await?;
+        if let Some(bytes) = raised(&rules) {
+            self.raise_size_limit(&event.topic, bytes).await;
+            rules = self.describe_rules(&event.topic).await?;
+        }
         if self.rules.len() >= ASKED_MAX {
             self.rules.clear();
         }
         let refusal = rules.refusal(event);
         self.rules.insert(Arc::clone(&event.topic), rules);
         refusal
+    }
+
+    /// Returns `None` if the cluster is away, or the topic is so new that not every broker knows it.
+    async fn describe_rules(&self, topic: &str) -> Option<TopicRules> {
+        let described = self.admin.describe_configs(vec![ConfigResource::Topic(topic.to_owned())]).await;
+        match described.ok()?.pop()?.result {
+            Ok(configs) => Some(TopicRules::of(&configs)),
+            // Producing may be allowed where describing is not.
+            Err(error) => error.error_code().is_some_and(|code| !code.is_retriable()).then(TopicRules::default),
+        }
+    }
+
+    async fn raise_size_limit(&self, topic: &str, bytes: usize) {
+        let change =
+            ConfigChange { name: "max.message.bytes".to_owned(), operation: ConfigOperation::Set(bytes.to_string()) };
+        match self.admin.alter_configs_incremental(ConfigResource::Topic(topic.to_owned()), vec![change]).await {
+            Ok(()) => {
+                tracing::info!(topic, bytes, "the topic's max.message.bytes was raised for max.event.bytes");
+                tokio::time::sleep(CONFIG_DELAY).await;
+            }
+            Err(error) => {
+                tracing::warn!(topic, reason = causes::text(&error), "the topic's max.message.bytes cannot be raised")
+            }
+        }
     }
 
     pub(super) async fn partitions_of(&self, topic: &str) -> Result<usize, PublishError> {

@@ -95,7 +95,9 @@ impl Reader {
                 }
             };
             let work = async {
-                if (room.is_some() || read.table_bytes_max.is_some()) && !self.fits(&read, room).await? {
+                if let Some(room) = room
+                    && !self.fits(&read, room).await?
+                {
                     return Err(Failure::TooLarge);
                 }
                 if read.marks_start {
@@ -163,18 +165,12 @@ impl Reader {
         Ok(None)
     }
 
-    async fn fits(&mut self, read: &Read, room: Option<Room>) -> Result<bool, Failure> {
+    async fn fits(&mut self, read: &Read, room: Room) -> Result<bool, Failure> {
         let number =
             |rows: &[Vec<Cell>], index| rows.first().and_then(|row| text(row, index).parse().ok()).unwrap_or(0);
         let bytes: u64 = number(&self.rows(&query::size(read.table.details.oid)).await?, 0);
-        if read.table_bytes_max.is_some_and(|limit| bytes > limit) {
-            return Ok(false);
-        }
-        let Some(room) = room else { return Ok(true) };
         let sample = self.rows(&query::sample(&read.table, bytes)).await?;
-        Ok(room
-            .fits(number(&sample, 0), number(&sample, 1).max(bytes), read.table_bytes_max.map(|limit| limit / 16))
-            .await)
+        Ok(room.fits(number(&sample, 0), number(&sample, 1).max(bytes), read.unchecked_bytes_max).await)
     }
 
     /// Reads one chunk in one short transaction.

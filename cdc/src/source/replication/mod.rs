@@ -8,6 +8,7 @@ mod session;
 mod stall;
 mod standby;
 mod table_watch;
+mod visibility;
 mod watchdog;
 
 use std::convert::Infallible;
@@ -29,6 +30,7 @@ use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIde
 use crate::preflight::{self, Check, CheckFailure};
 use crate::progress::{SourceName, recreated_slot};
 use crate::setup;
+use crate::setup::decisions::refusal_of_auto_init;
 use crate::status::SlotSession;
 pub(crate) use session::PostgresSession;
 use table_watch::TableWatch;
@@ -130,6 +132,7 @@ impl PostgresSource {
             tables,
             captured,
             synchronous: parking_lot::Mutex::default(),
+            has_synchronous_standbys: false.into(),
             pending_gap: parking_lot::Mutex::default(),
         });
         PostgresSource {
@@ -153,6 +156,14 @@ impl PostgresSource {
         let recreates_slot = self.note_lost_slot(&control, with_slot && !is_standby).await.map_err(of_control)?;
         let may_wait = is_standby && (self.has_opened || self.connector.postgres.each_host().len() > 1);
         Box::pin(super::migrate(&control, &self.connector)).await?;
+        // `pillion dev` publishes earlier rows by itself.
+        let may_create_slot = self.connector.auto_init && with_slot && !self.has_opened && !is_standby;
+        if may_create_slot
+            && !(recreates_slot || self.connector.tolerates_missing_columns)
+            && let Some(reason) = Box::pin(refusal_of_auto_init(&control, &self.connector)).await.map_err(of_control)?
+        {
+            return Err(ReplicationError::Halted(reason));
+        }
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
         if !is_standby && failures.iter().any(|failure| matches!(failure, CheckFailure::NotPublished { .. })) {
             let catalog = Catalog::of(control.client(), &self.connector.tables, &self.connector.publication).await;

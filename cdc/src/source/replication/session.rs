@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::visibility::Visibility;
 use super::watchdog::Watchdog;
 use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
 use crate::postgres::pgoutput::Message;
@@ -16,6 +17,8 @@ use crate::status::Status;
 
 /// Shortest life of a session that has to end for its slot to be advanced (see [`StreamControl::withhold_flush`]).
 const ADVANCE_INTERVAL: Duration = Duration::from_secs(15);
+const VISIBILITY_DELAY_MIN: Duration = Duration::from_millis(1);
+const VISIBILITY_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// An open stream and its watchdog.
 pub(crate) struct PostgresSession {
@@ -33,6 +36,9 @@ pub(crate) struct PostgresSession {
     message_lsn: Lsn,
     /// How far everything in the log has been received.
     received_lsn: Lsn,
+    /// The beginning of a transaction that the synchronous standbys may lack.
+    held: Option<(Lsn, ReplicationEvent)>,
+    visibility: Option<Visibility>,
 }
 
 impl PostgresSession {
@@ -56,6 +62,8 @@ impl PostgresSession {
             in_transaction: false,
             message_lsn: Lsn::ZERO,
             received_lsn: Lsn::ZERO,
+            held: None,
+            visibility: None,
         }
     }
 
@@ -75,6 +83,34 @@ impl PostgresSession {
             self.status.source().receive(position);
         }
         event
+    }
+
+    /// The id of the transaction that this event begins, if a failover to a synchronous standby might still undo it.
+    fn unreplicated(&self, event: &ReplicationEvent) -> Option<u32> {
+        let ReplicationEvent::Message(Message::Begin { transaction_id, .. }) = *event else { return None };
+        let is_visible = || self.visibility.as_ref().is_some_and(|visibility| visibility.includes(transaction_id));
+        (self.watchdog.has_synchronous_standbys() && !is_visible()).then_some(transaction_id)
+    }
+
+    fn noted_unless_held(&mut self, received: (Lsn, ReplicationEvent)) -> Option<ReplicationEvent> {
+        if self.unreplicated(&received.1).is_none() {
+            return Some(self.noted(received));
+        }
+        self.held = Some(received);
+        None
+    }
+
+    /// Waits until the held event may be published. Dropping the future loses nothing.
+    async fn until_replicated(&mut self) -> Result<(), ReplicationError> {
+        let mut delay = Duration::ZERO;
+        while let Some(transaction_id) = self.held.as_ref().and_then(|(_, event)| self.unreplicated(event)) {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            self.visibility = Some(self.watchdog.visibility(transaction_id).await?);
+            delay = (delay * 2).clamp(VISIBILITY_DELAY_MIN, VISIBILITY_DELAY_MAX);
+        }
+        Ok(())
     }
 
     /// A confirmed position that the stream has not moved the slot to.
@@ -126,16 +162,28 @@ impl ReplicationSession for PostgresSession {
         if !self.in_transaction && self.withheld().is_some() && self.opened.elapsed() >= ADVANCE_INTERVAL {
             return Err(ReplicationError::Restart);
         }
-        match self.stream.next().await.map_err(ReplicationError::from) {
-            Ok(received) => Ok(self.noted(received)),
-            Err(error @ (ReplicationError::Refused { .. } | ReplicationError::Unreadable(_))) => Err(error),
-            // The watchdog ends a session by closing its stream.
-            Err(error) => Err(self.watchdog.failure().unwrap_or(error)),
+        let received = match &self.held {
+            Some(_) => None,
+            None => Some(self.stream.next().await.map_err(|error| match error.into() {
+                error @ (ReplicationError::Refused { .. } | ReplicationError::Unreadable(_)) => error,
+                // The watchdog ends a session by closing its stream.
+                error => self.watchdog.failure().unwrap_or(error),
+            })?),
+        };
+        if let Some(event) = received.and_then(|received| self.noted_unless_held(received)) {
+            return Ok(event);
         }
+        Box::pin(self.until_replicated()).await?;
+        let held = self.held.take().expect("an event that was not returned is held");
+        Ok(self.noted(held))
     }
 
     fn next_now(&mut self) -> Option<Result<ReplicationEvent, ReplicationError>> {
-        self.stream.buffered().map(|received| Ok(self.noted(received)))
+        if self.held.is_some() {
+            return None;
+        }
+        let received = self.stream.buffered()?;
+        self.noted_unless_held(received).map(Ok)
     }
 
     fn confirm(&self, lsn: Lsn) {

@@ -8,7 +8,7 @@
 //! catalog queries.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::row_watch::RowWatch;
 use super::table_watch::TableWatch;
+use super::visibility::Visibility;
 use crate::catalog::{Candidate, Catalog, Lookup, Membership, RelationQuery, Selection, Tracker};
 use crate::handle::Connector;
 use crate::postgres::quoting::literal;
@@ -26,7 +27,7 @@ use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{self, CheckFailure};
 use crate::source::ReplicationError;
 use crate::source::switch::{SWITCHED, SwitchWatch};
-use crate::status::Flow;
+use crate::status::{Flow, Obstacle};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,6 +47,8 @@ pub(super) struct SourceState {
     pub(super) captured: watch::Receiver<Selection>,
     /// How `synchronous_standby_names` matched the connector at the last check, so that it is logged once.
     pub(super) synchronous: parking_lot::Mutex<Option<preflight::Synchronous>>,
+    /// Whether the server's commits wait for a standby.
+    pub(super) has_synchronous_standbys: AtomicBool,
     /// The cause of a gap that was found before a session began.
     pub(super) pending_gap: parking_lot::Mutex<Option<&'static str>>,
 }
@@ -65,6 +68,7 @@ enum Request {
     Classify(Candidate, oneshot::Sender<Membership>),
     LookUp(RelationQuery, oneshot::Sender<Lookup>),
     MessagePublisher(oneshot::Sender<Option<String>>),
+    Visibility(u32, oneshot::Sender<Visibility>),
 }
 
 impl Watchdog {
@@ -118,6 +122,15 @@ impl Watchdog {
         self.request(Request::MessagePublisher).await
     }
 
+    pub(super) fn has_synchronous_standbys(&self) -> bool {
+        self.shared.has_synchronous_standbys.load(Ordering::Relaxed)
+    }
+
+    /// The commits that are visible now. The session waits for `transaction_id`.
+    pub(super) async fn visibility(&mut self, transaction_id: u32) -> Result<Visibility, ReplicationError> {
+        self.request(|response| Request::Visibility(transaction_id, response)).await
+    }
+
     async fn request<T>(&mut self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, ReplicationError> {
         let (respond, response) = oneshot::channel();
         let _ = self.requests.send(request(respond)).await;
@@ -150,6 +163,8 @@ pub(super) struct Monitor {
     warning: RetentionWarning,
     rows: RowWatch,
     switch: SwitchWatch,
+    /// Whether the session's latest question since the last check was about a commit that is not visible.
+    awaits_standby: bool,
     /// A catalog that was read while nothing was writing. It is current until this transaction id is assigned.
     catalog: Option<(u64, Catalog)>,
 }
@@ -168,6 +183,7 @@ impl Monitor {
         Monitor {
             rows: RowWatch::new(&connector),
             switch: SwitchWatch::default(),
+            awaits_standby: false,
             control,
             connector,
             shared,
@@ -226,6 +242,11 @@ impl Monitor {
                 };
                 respond.send(lookup).or(Ok(()))
             }
+            Request::Visibility(transaction_id, respond) => {
+                let visibility = in_time(Visibility::read(client)).await?;
+                self.awaits_standby = !visibility.includes(transaction_id);
+                respond.send(visibility).or(Ok(()))
+            }
             Request::MessagePublisher(respond) => {
                 let query = format!(
                     "select s.slot_name::text from pg_locks l join pg_replication_slots s on s.active_pid = l.pid
@@ -273,11 +294,19 @@ impl Monitor {
         status.set_server_lsn(server_lsn);
         status.set_retained(retained_bytes);
         status.source().sample(server_lsn);
-        super::stall::explain(&self.control, status, self.walsender_pid).await;
+        if std::mem::take(&mut self.awaits_standby) {
+            status.source().explain(false, Some(Obstacle::SynchronousStandby));
+        } else {
+            super::stall::explain(&self.control, status, self.walsender_pid).await;
+        }
         if let Some(reason) = self.warning.of(retained_bytes, state.safe_wal_bytes) {
             tracing::warn!(slot, retained_bytes, "{reason}");
         }
-        let synchronous = preflight::synchronous_standby(client, slot).await?;
+        let standbys = preflight::standby_names(client).await?;
+        let synchronous = preflight::Synchronous::of(&standbys, slot);
+        // A commit that waits for the connector itself would never become visible.
+        let has_standbys = !standbys.is_empty() && synchronous != Some(preflight::Synchronous::Named);
+        self.shared.has_synchronous_standbys.store(has_standbys, Ordering::Relaxed);
         self.stream.withhold_flush(synchronous == Some(preflight::Synchronous::Wildcard));
         if std::mem::replace(&mut *self.shared.synchronous.lock(), synchronous) != synchronous
             && let Some(synchronous) = synchronous

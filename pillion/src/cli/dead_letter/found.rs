@@ -98,7 +98,7 @@ impl Found {
 }
 
 /// The memory for dead letters that are held together.
-pub(super) fn held_bytes_max() -> usize {
+pub(in crate::cli) fn held_bytes_max() -> usize {
     HELD_BYTES_MAX.min(budget_share(4))
 }
 

@@ -46,7 +46,7 @@ pub(super) struct Replay {
     /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
-    /// Replay a letter that was, or may have been, replayed before
+    /// Replay a letter that was, or may have been, replayed before, or whose event is undone
     #[arg(long, conflicts_with = "all")]
     force: bool,
     /// Only report what would be written

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::cli::connectors::{check_database, listed};
 use crate::cli::flags::{ConfigurationFlags, SourceFlags, with_table_help};
 use crate::cli::process::{self, Kind};
-use crate::cli::setup_target::{Part, Target, script};
+use crate::cli::setup_target::{AcceptFlag, Part, Target, script};
 use crate::config::{CAPTURE, Parts};
 
 /// Print or run the SQL that creates the publication and replication slot for captured tables
@@ -42,6 +42,8 @@ pub(in crate::cli) struct Init {
     /// Run the statements in the database and print a summary
     #[arg(long)]
     apply: bool,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -51,7 +53,8 @@ pub(in crate::cli) struct Init {
 
 impl Init {
     pub(in crate::cli) fn execute(self) -> Result<()> {
-        let (config, setup) = (self.read()?, Setup { role: self.role.clone(), ..Setup::default() });
+        let (config, setup) =
+            (self.read()?, Setup { role: self.role.clone(), accepted: self.accept.risks(), ..Setup::default() });
         process::run(Kind::Tool, async {
             let target = Target::of_connector(config);
             let (steps, summary) = if self.apply {

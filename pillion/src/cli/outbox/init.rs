@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::process::{self, Kind};
-use crate::cli::setup_target::{Part, Target, refuse, script, warn};
+use crate::cli::setup_target::{AcceptFlag, Part, Target, open_risks, refuse, script, warn};
 use crate::cli::text::escaped;
 use crate::config::{POSTGRES_URL, Parts};
 
@@ -35,7 +35,7 @@ Examples:
   pillion outbox init --only migration                      SQL for a migration tool, without the slot
   pillion outbox init --inbox --postgres URL --apply        create a consumer's inbox table
 
---apply first checks wal_level and the role's privileges, and changes nothing if a check fails.
+--apply first checks the server's settings and the role's privileges, and changes nothing if a check fails.
 
 The table has the columns of Debezium's outbox event router. A service inserts an event in the
 same transaction as the change that it describes:
@@ -78,6 +78,8 @@ pub(super) struct Init {
     /// Run the statements in the database and print a summary
     #[arg(long)]
     apply: bool,
+    #[command(flatten)]
+    accept: AcceptFlag,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -106,6 +108,7 @@ impl Init {
                 Interval::Week => setup::Interval::Week,
                 Interval::Month => setup::Interval::Month,
             }),
+            accepted: self.accept.risks(),
             ..Setup::default()
         };
         process::run(Kind::Tool, async {
@@ -194,7 +197,7 @@ async fn check_printed_sql(config: &ConnectorConfig, setup: &Setup) -> Result<Ve
     Ok(match tokio::time::timeout(CHECK_TIMEOUT, setup::inspect(config, setup)).await {
         Ok(Ok(inspection)) => {
             refuse(&inspection.refusals, config)?;
-            [inspection.problems, inspection.warnings].concat()
+            [inspection.problems, inspection.warnings, open_risks(config, setup).await?].concat()
         }
         Ok(Err(error)) => vec![format!("{:#}. The database was not checked", anyhow::Error::new(error))],
         Err(_) => vec![format!("{} did not respond. The database was not checked", config.postgres)],

@@ -166,7 +166,7 @@ fn slot_lines(one: &Chosen, health: &Health, slot: &SlotHealth, lines: &mut Vec<
         .as_ref()
         .map_or("inactive: no connector is streaming".to_owned(), |holder| format!("held by {holder}"));
     lines.push(row(["slot", &one.config.slot, &holder]));
-    let confirmed = format!("of {}", health.server);
+    let confirmed = health.server.map(|lsn| format!("of {lsn}")).unwrap_or_default();
     lines.push(row(["confirmed", &slot.confirmed.to_string(), &confirmed]));
     let lag = slot.lag.map_or("time unknown".to_owned(), duration::text);
     lines.push(row(["lag", &size(slot.lag_bytes), &lag]));
@@ -205,7 +205,7 @@ fn document(one: &Chosen, health: &Health, schedule: Option<&ScheduleStatus>, op
     };
     json!({
         "connector": one.name,
-        "serverLsn": health.server.to_string(),
+        "serverLsn": health.server.map(|lsn| lsn.to_string()),
         "slot": slot,
         "polling": health.polling.as_ref().map(|polling| json!({
             "name": one.config.slot,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use pillion_cdc::admin::skipped_rows::{joining_tables_with_rows, skipped_rows};
+use pillion_cdc::admin::skipped_rows::skipped_rows;
 use pillion_cdc::setup::schemas::{is_managed_schema, is_service_schema};
 use pillion_cdc::setup::{Object, Setup, Step, foreign_object};
 use pillion_cdc::{ConnectorConfig, PostgresUrl, former_connector, setup};
@@ -134,17 +134,6 @@ impl Database {
     }
 
     pub(super) async fn apply(&self, setup: &Setup) -> Result<Applied> {
-        for config in &self.target.connectors {
-            for table in joining_tables_with_rows(config).await? {
-                let name = self.connector_names.get(&config.slot);
-                let flag = name.map_or_else(String::new, |name| format!(" --connector {name}"));
-                tracing::warn!(
-                    "{table} already has rows, which the connector will not publish. If they have not been sent yet, \
-                     restart pillion and run `pillion outbox audit --repair --since all{flag}`. That command may leave \
-                     out old rows as unverifiable. Publish each of those with `pillion outbox republish --id ID{flag}`"
-                );
-            }
-        }
         let mut applied = self.target.apply(setup).await?;
         applied.lines.extend(applied.slot_advice());
         let has_own_login = self.sharing_services().len() == 1 && setup.role.is_none();

@@ -72,8 +72,6 @@ pub(super) fn translate(translation: &mut Translation) {
         translation.warn(warning.to_owned());
     }
     translation.set_default(CAPTURE, "tables");
-    // Debezium publishes only the changes that the WAL carries.
-    translation.set_default("resync.mode", "report");
     // Debezium adjusts no names by default, even for Avro.
     translation.set_default("schema.name.adjustment.mode", "none");
     translation.set_default("field.name.adjustment.mode", "none");

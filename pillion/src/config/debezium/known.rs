@@ -31,7 +31,7 @@ const SNAPSHOT: &str = "pillion's snapshot includes every row of every outbox ta
 const PLUGINS: &str = "Java plugins cannot be run; remove this key if the records are correct without them";
 const PARTITIONS: &str = "pillion partitions by the key's murmur2 hash, as Kafka does by default; remove this key";
 const PEM: &str = "pillion reads unencrypted PEM files only; convert the file with openssl, and remove this key";
-const STOPS: &str = "pillion stops at a row that it cannot publish, unless on.error is dead-letter or skip";
+const STOPS: &str = "on.error decides about a row that pillion cannot publish; by default, it waits at an outbox row and makes a dead letter of a captured change";
 
 /// Keys that are refused, the values with which they are ignored instead, and the reason. The first that fits counts.
 const REFUSED: &[(&str, &[&str], &str)] = &[

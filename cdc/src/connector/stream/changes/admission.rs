@@ -103,6 +103,9 @@ impl<'a> Admission<'a> {
         let (before, reported) = (self.admitted.borrow().clone(), self.reported());
         let known: BTreeMap<u32, &CapturedTable> = before.iter().map(|table| (table.details.oid, table)).collect();
         self.refused.clear();
+        if captured != before {
+            writer.set_compactable_topics(self.connector.capture.compactable_topics(&captured));
+        }
         for table in captured.iter() {
             let oid = table.details.oid;
             let is_suspect = suspect == Some(oid) || reported.contains_key(&table.name);

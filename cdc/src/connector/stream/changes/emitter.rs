@@ -4,13 +4,12 @@
 
 use std::error::Error;
 
-use pillion_client::{AclOperation, AdminError, Client};
 use pillion_trace_context::causes;
 
 use super::deletes::Created;
 use super::now_micros;
 use super::relations::Target;
-use super::reselect::Reselector;
+use super::reselect::{Reselected, Reselector};
 use super::schemas::Schemas;
 use crate::capture::{
     Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, TruncatedTopic, default_key, describe,
@@ -26,8 +25,7 @@ use crate::handle::Connector;
 use crate::postgres::pgoutput::{self, Cell};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::SourceName;
-use crate::publish::{PublishError, Publisher};
-use crate::readback::Extent;
+use crate::publish::Publisher;
 use crate::router::OutboxEvent;
 use crate::status::{TableCounters, TableOperation};
 
@@ -62,6 +60,7 @@ pub(super) struct Emitter<'a> {
     /// While a sweep runs, the keys that were created in its topic.
     pub(super) created: Option<Created>,
     has_skipped: bool,
+    lacks_values: bool,
 }
 
 impl<'a> Emitter<'a> {
@@ -83,6 +82,7 @@ impl<'a> Emitter<'a> {
             records: Vec::new(),
             created: None,
             has_skipped: false,
+            lacks_values: false,
         })
     }
 
@@ -93,6 +93,11 @@ impl<'a> Emitter<'a> {
     /// Whether `on.error` has handled a row since the last call.
     pub(super) fn take_skipped(&mut self) -> bool {
         std::mem::take(&mut self.has_skipped)
+    }
+
+    /// Whether a change's large values could not be read since the last call.
+    pub(super) fn take_lacks_values(&mut self) -> bool {
+        std::mem::take(&mut self.lacks_values)
     }
 
     /// The layout of a table as it is now, with its schemas registered.
@@ -143,8 +148,19 @@ impl<'a> Emitter<'a> {
         if let Some(wanted) = layout.reselect(&output.change(Rows::of(change, partitions))) {
             let (details, transaction_id) = (&target.details, output.open.map_or(0, OpenTransaction::id));
             let values = Box::pin(self.reselector.read((&details.name, details.oid), &wanted, transaction_id)).await;
-            if let Some(row) = change.rows_mut().last() {
-                values.map_err(Ended::Session)?.into_iter().for_each(|(index, value)| row[index] = value);
+            match values.map_err(Ended::Session)? {
+                Reselected::Values(values) => {
+                    if let Some(row) = change.rows_mut().last() {
+                        values.into_iter().for_each(|(index, value)| row[index] = value);
+                    }
+                }
+                // The resynchronization follows at once, and replaces the placeholder.
+                Reselected::Altered => self.lacks_values = true,
+                // A placeholder would erase the value from the copies until someone grants the privilege.
+                Reselected::Denied => {
+                    (self.lacks_values, target.layout) = (true, Some(layout));
+                    return Ok(());
+                }
             }
         }
         let operation = operation(change);
@@ -238,23 +254,8 @@ impl<'a> Emitter<'a> {
         let has_key = !options.key_columns(&target.name, &columns, default_key(&target.details)).is_empty();
         let partitions = Box::pin(writer.partition_count(&topic)).await?;
         let is_compacted = Box::pin(writer.requires_keys(&topic)).await?;
-        let can_delete_all = Box::pin(self.can_delete_all(target, writer.client())).await?;
-        let count = options.truncated_partitions(TruncatedTopic { partitions, is_compacted, has_key, can_delete_all });
+        let count = options.truncated_partitions(TruncatedTopic { partitions, is_compacted, has_key });
         Ok(i32::try_from(count).unwrap_or(i32::MAX))
-    }
-
-    /// Whether the options allow deletes, and the connector can read a record of each row, from which they take the keys.
-    async fn can_delete_all(&self, target: &Target, client: Option<Client>) -> Result<bool, Ended> {
-        let options = &self.config.capture;
-        let has_deletes = self.new_layout(target).is_ok_and(|it| it.has_unique_key() && it.publishes_deletes());
-        let Some(client) = client.filter(|_| has_deletes && options.publishes_all_rows()) else { return Ok(false) };
-
-        let topic = options.topic(&target.name);
-        let unavailable = |error: AdminError| Ended::Publisher(PublishError::Unavailable(error.into()));
-        let operations = client.admin().topic_operations(&topic).await.map_err(unavailable)?;
-        let extent = Extent::of(&client, &topic).await.map_err(unavailable)?;
-        Ok(operations.is_some_and(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
-            && extent.truncated().next().is_none())
     }
 
     /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.
@@ -294,7 +295,7 @@ impl<'a> Emitter<'a> {
         if let Err(error) = self.capture.records(layout, change, output.transaction, now_micros(), &mut self.records) {
             // The table's key has changed since, so it is resynchronized. The other tables need not stop for that.
             if matches!(error, ChangeError::UnknownKey(_) | ChangeError::KeyNotInIdentity(_))
-                && self.config.on_error == OnError::Stop
+                && matches!(self.config.on_error, OnError::Wait | OnError::Stop)
             {
                 return Err(Ended::Fatal(ConnectorError::other(error)));
             }
@@ -306,7 +307,7 @@ impl<'a> Emitter<'a> {
                 && let Some(reason) =
                     Box::pin(output.writer.foreseen_refusal(record, &output.position, commit_time_micros)).await?
             {
-                return Ok(Some(reason.into()));
+                return Ok(Some(reason));
             }
         }
         Ok(None)
@@ -331,7 +332,7 @@ impl<'a> Emitter<'a> {
         let (position, ConnectorConfig { slot, dead_letter_topic: topic, .. }) = (&output.position, self.config);
         self.has_skipped = true;
         let is_final = output.writer.refusal(position).is_some_and(|refusal| refusal.is_final);
-        if on_error != OnError::DeadLetter && output.open.is_some() {
+        if !on_error.writes_dead_letters() && output.open.is_some() {
             output.writer.relay().reject(output.transaction.trace(), position, None);
         }
         match on_error {
@@ -339,16 +340,16 @@ impl<'a> Emitter<'a> {
                 output.writer.skip_part(position, &*reason);
                 Ok(())
             }
-            OnError::DeadLetter if !is_final => {
+            OnError::Wait | OnError::DeadLetter if !is_final => {
                 let reason = causes::text(&*reason);
-                tracing::warn!(row = %position, reason, %topic, "row sent to the dead-letter topic (on.error=dead-letter)");
+                tracing::warn!(row = %position, reason, %topic, "row sent to the dead-letter topic");
                 let source = SourceName { system_id: output.writer.committed().system_id.clone(), slot: slot.clone() };
                 self.records =
                     vec![layout.dead_letter(topic, &source.transactional_id(), &reason, change, output.transaction)];
                 output.writer.count_dead_letter();
                 self.send(output).await
             }
-            OnError::Stop | OnError::DeadLetter => {
+            OnError::Wait | OnError::Stop | OnError::DeadLetter => {
                 Err(Ended::Fatal(ConnectorError::Row { position: position.clone(), reason }))
             }
         }

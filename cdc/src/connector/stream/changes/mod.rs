@@ -20,7 +20,7 @@ use tokio::time::{Interval, MissedTickBehavior};
 
 use super::reader::Reader;
 use super::writer::Writer;
-use crate::capture::snapshot::Snapshotter;
+use crate::capture::snapshot::{Cause, Snapshotter};
 use crate::capture::{CONTEXT_PREFIX, Transaction};
 use crate::config::{Delivery, OnError};
 use crate::connector::error::Ended;
@@ -303,6 +303,9 @@ impl<'a> ChangeHandler<'a> {
                 if is_sent {
                     self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
                     outcome = self.emitter.change(target, (&mut change, partitions), &mut output).await;
+                    if self.emitter.take_lacks_values() {
+                        self.snapshots.update(|snapshotter| snapshotter.mark_stale(oid, Cause::Gap));
+                    }
                     if self.emitter.take_skipped() {
                         self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
                     }

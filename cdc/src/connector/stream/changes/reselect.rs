@@ -16,6 +16,16 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Between two checks whether a decoded transaction has become visible.
 const VISIBILITY_DELAY: Duration = Duration::from_millis(10);
 
+/// The result of reading a change's missing values.
+pub(super) enum Reselected {
+    /// The values with their columns' indexes. There are none if the row is gone, and a later change then deletes it.
+    Values(Vec<(usize, Cell)>),
+    /// The role may not read them.
+    Denied,
+    /// The table or a column has been renamed, retyped or dropped since the change.
+    Altered,
+}
+
 /// A connection that is opened when the first value is missing.
 pub(super) struct Reselector<'a> {
     config: &'a ConnectorConfig,
@@ -31,15 +41,13 @@ impl<'a> Reselector<'a> {
         Reselector { config, url: url.clone(), reader: None, visible: None, is_failing: false }
     }
 
-    /// The missing values with their columns' indexes. There are none if the row is gone or PostgreSQL refuses the
-    /// query permanently; the record then has the placeholder and names the columns in a header. After a temporary
-    /// failure, such as a lock timeout, the next session reads them.
+    /// After a temporary failure, such as a lock timeout, the next session reads the values.
     pub(super) async fn read(
         &mut self,
         (table, oid): (&TableName, u32),
         wanted: &Reselect<'_>,
         transaction_id: u32,
-    ) -> Result<Vec<(usize, Cell)>, ReplicationError> {
+    ) -> Result<Reselected, ReplicationError> {
         let columns: Vec<String> = wanted.columns.iter().map(|(_, name)| identifier(name)).collect();
         let equals = |(name, value): &(&str, &bytes::Bytes)| {
             format!(" AND {} = {}", identifier(name), literal(&String::from_utf8_lossy(value)))
@@ -63,15 +71,15 @@ impl<'a> Reselector<'a> {
             Ok(rows) => {
                 self.is_failing = false;
                 let row = <[_; 1]>::try_from(rows).map(|[row]| row).unwrap_or_default();
-                Ok(wanted.columns.iter().map(|(index, _)| *index).zip(row).collect())
+                Ok(Reselected::Values(wanted.columns.iter().map(|(index, _)| *index).zip(row).collect()))
             }
             // Invalid data, a missing schema, or a missing table, column or privilege.
             Err(error) if self.reader.is_some() && matches!(error.sql_state().get(..2), Some("22" | "3F" | "42")) => {
                 if !std::mem::replace(&mut self.is_failing, true) {
                     // The server's message may quote a key.
-                    tracing::warn!(%table, sqlstate = error.sql_state(), "unchanged TOAST values cannot be reselected, so records have the placeholder. Check that the columns still exist and that the role may SELECT them");
+                    tracing::warn!(%table, sqlstate = error.sql_state(), "unchanged TOAST values cannot be reselected, so the table needs a resynchronization. Check that the columns still exist and that the role may SELECT them");
                 }
-                Ok(Vec::new())
+                Ok(if error.sql_state() == "42501" { Reselected::Denied } else { Reselected::Altered })
             }
             Err(error @ WalsenderError::Refused { .. }) if self.reader.is_some() => {
                 let reason = format!("reselecting from {table} failed with SQLSTATE {}", error.sql_state());
