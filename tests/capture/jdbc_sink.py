@@ -2,7 +2,7 @@
 """Debezium's JDBC sink copies captured tables through changes, truncates, a migration and kills. Each copy must equal its table.
 
 The first table is copied with the recipe in docs/jdbc-sink.md, which this program reads from that page. The others are captured
-with a Debezium file that publishes truncates, into topics with one and with three partitions.
+with a Debezium file that publishes truncates, into topics with one and with three partitions. No setting concerns large values or compaction.
 """
 
 import json
@@ -34,18 +34,16 @@ def block(language, number=0):
 
 class Scene:
     def __init__(self, pillion, folder, stack):
-        self.pillion, self.folder = pillion, folder
+        self.pillion, self.folder, self.stack = pillion, folder, stack
         self.postgres = Postgres(folder, ["fsync=off"])
         stack.callback(self.postgres.stop)
         self.postgres.query("CREATE DATABASE orders; CREATE DATABASE copy")
         self.change(f"CREATE TABLE {{table}} ({COLUMNS}); {load(0, 1, 30)}")
-        for table in TABLES:
-            self.query("orders", block("sql").replace("products", table))
         self.broker = stack.enter_context(self.start_pillion())
         self.connector = stack.enter_context(self.start_debezium_file())
         listing = [self.pillion, "topic", "list", "-b", self.broker.address]
         wait_for("the topics", lambda: run(listing).count(".public.") == len(TABLES))
-        self.sink = stack.enter_context(self.start_sink())
+        self.sink = stack.enter_context(self.start_sink("copy"))
 
     def url(self, database, role="postgres"):
         return f"postgresql://{role}@127.0.0.1:{self.postgres.port}/{database}"
@@ -104,7 +102,13 @@ class Scene:
             "topic.creation.single.partitions": 1,
         }
 
-    def start_sink(self):
+    def replace_sink(self):
+        """Starts a sink with new groups and an empty database."""
+        self.sink.kill()
+        self.postgres.query("DROP DATABASE copy WITH (FORCE); CREATE DATABASE copy")
+        self.sink = self.stack.enter_context(self.start_sink("later"))
+
+    def start_sink(self, name):
         worker = {
             "bootstrap.servers": self.broker.address,
             "listeners": f"http://127.0.0.1:{free_ports(1)[0]}",
@@ -119,17 +123,17 @@ class Scene:
         }
         files = {"worker": "".join(f"{key}={value}\n" for key, value in worker.items())}
         recipe = block("properties").replace("localhost:5432", f"127.0.0.1:{self.postgres.port}")
-        files["products"] = recipe.replace("username=copier", "username=postgres")
+        files["products"] = recipe.replace("username=copier", "username=postgres").replace("-copy", f"-{name}")
         for table in TABLES[1:]:
             files[table] = files["products"].replace("pillion.public.", "shop.public.").replace("products", table)
             files[table] += "truncate.enabled=true\n"
-        for name, text in files.items():
-            (self.folder / f"{name}.properties").write_text(text)
+        for file, text in files.items():
+            (self.folder / f"{file}.properties").write_text(text)
 
         libraries = run([HERE.parent / "peers" / "fetch.sh", "jdbc-sink"], seconds=900).strip() + "/libs/*"
         command = ["java", "-Xmx500m", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
         command += ["-cp", libraries, "org.apache.kafka.connect.cli.ConnectStandalone"]
-        command += [self.folder / f"{name}.properties" for name in files]
+        command += [self.folder / f"{file}.properties" for file in files]
         return Program("the sink", command, self.folder / "sink.log")
 
     def rows(self, database, table):
@@ -181,6 +185,9 @@ def exercise(scene):
     scene.change("TRUNCATE {table}", load(5, 20, 60), "TRUNCATE {table}", load(6, 50, 79))
     scene.sink.start()
     scene.compare("two reloads while the sink was down")
+
+    scene.replace_sink()
+    scene.compare("adding a sink after the truncates")
 
 
 def main():

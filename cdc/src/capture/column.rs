@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::error::ChangeError;
-use super::mapping::ColumnMapper;
+use super::mapping::{ColumnMapper, JSON};
 use super::masks::Mask;
 use super::options::{CaptureOptions, qualified};
 use super::schema::{Kind, Schema};
@@ -60,6 +60,10 @@ impl Column {
             _ => false,
         };
         let (mut zero, mut unavailable) = (mapper.zero(), mapper.unavailable(&options.placeholder));
+        if options.reselects && schema.name.as_deref() == Some(JSON) {
+            // Only a row that is about to be deleted or published again gets it, so a sink must be able to store it.
+            unavailable = serde_json::Value::from(String::from_utf8_lossy(&options.placeholder)).to_string().into();
+        }
         if !keeps_type {
             schema = Schema { is_optional: schema.is_optional, ..Schema::new(Kind::String) };
             zero = (!schema.is_optional).then_some("").into();

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_kit::{PATIENCE, Pillion, Program, program, tool, wait_for};
+use pillion_test_kit::{PATIENCE, Pillion, Program, http, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::cluster::pillion_command;
 use pillion_tests::proxy::Proxy;
@@ -121,4 +121,63 @@ async fn as_root_a_resynchronization_that_would_fill_the_disk_is_only_reported()
         .await?;
     sql.batch_execute("ALTER TABLE items ADD flag bool DEFAULT true").await?;
     connector.log_with("may not fit on the brokers' disks").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_reader_fills_the_disk_without_a_loss_and_the_printed_command_ends_that() -> Result<()> {
+    const EVENTS: i64 = 300;
+    let (folder, postgres) = (tempfile::tempdir()?, Server::start().await?);
+    let (disk, database) = (SmallDisk::at(folder.path()).await?, postgres.connect().await?);
+    let ports = [HeldPort::any()?, HeldPort::any()?];
+    let [listener, console] = ports.each_ref().map(|port| port.address().to_string());
+    let run = async |subscriptions: &[&str]| {
+        let mut command = disk.enter()?;
+        command
+            .args(["run", "--auto-init", "--postgres", &postgres.url(), "--data-dir"])
+            .arg(folder.path().join("data"));
+        command.args([format!("--listen=PLAINTEXT://{listener}"), format!("--set=ui.listen={console}")]);
+        command.args(["--set=log.retention.ms=1000", "--set=log.retention.check.interval.ms=500"]);
+        for name in subscriptions {
+            command.arg(format!("--set=subscription.{name}.topics=outbox.event.order"));
+            command.arg(format!("--set=subscription.{name}.table={name}"));
+        }
+        let program = Program::start("pillion run", command).await?;
+        let is_ready = || async { Ok(http::get(&console, "/readyz").await.ok().filter(|it| it.status == 200)) };
+        wait_for("readiness", is_ready).await.with_context(|| program.log())?;
+        anyhow::Ok(program)
+    };
+    let count = async |table: &str| {
+        anyhow::Ok(database.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await?.get::<_, i64>(0))
+    };
+    let send = |first: i64, last: i64| {
+        format!(
+            "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+             SELECT 'order', n, 'Placed', to_jsonb(repeat('x', 100000)) FROM generate_series({first}, {last}) n"
+        )
+    };
+    let mut pillion = run(&["billing", "forgotten"]).await?;
+    database.batch_execute(&send(1, 1)).await?;
+    wait_for("the first event", || async { Ok((count("forgotten").await? == 1).then_some(())) }).await?;
+    pillion.terminate().await?;
+
+    let pillion = run(&["billing"]).await?;
+    for number in 2..=EVENTS {
+        database.batch_execute(&send(number, number)).await?;
+    }
+    let find_fix = async || -> Result<Option<String>> {
+        let overview = http::get(&console, "/api/overview").await?.body;
+        let full = overview["problems"].as_array().into_iter().flatten().find(|it| it["code"] == "disk-full");
+        Ok(full
+            .and_then(|problem| Some(problem["fix"].as_str()?.split('`').nth(1)?.strip_prefix("pillion ")?.to_owned())))
+    };
+    let is_release = |command: &String| command.contains("forgotten");
+    let command = wait_for("a full disk", || async { Ok(find_fix().await?.filter(is_release)) }).await;
+    let command = command.with_context(|| pillion.log())?;
+    ensure!(count("billing").await? < EVENTS, "the disk has held every event");
+
+    Pillion::new(&command).args(["-b", &listener]).succeed().await?;
+    let arrival = wait_for("all events", || async { Ok((count("billing").await? >= EVENTS).then_some(())) }).await;
+    arrival.with_context(|| pillion.log())?;
+    assert_eq!((count("billing").await?, count("(SELECT DISTINCT key FROM billing) keys").await?), (EVENTS, EVENTS));
+    Ok(())
 }

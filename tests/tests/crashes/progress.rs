@@ -53,7 +53,7 @@ async fn a_slot_made_anew_while_the_connector_was_away_halts_it_for_rows_are_mis
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_added_while_the_connector_is_stopped_halt_it_until_they_are_allowed() -> Result<()> {
+async fn partitions_added_while_the_connector_is_stopped_move_no_key() -> Result<()> {
     let mut scene = Scene::set().await?;
     scene.pause_writers().await?;
     scene.connector.terminate().await?;
@@ -61,9 +61,7 @@ async fn partitions_added_while_the_connector_is_stopped_halt_it_until_they_are_
     scene.reader = Reader::of(&scene.broker.address(), 3)?;
     scene.restart_connector()?;
     scene.resume_writers();
-    let (status, log) = (scene.connector.ended().await?, scene.connector.log());
-    assert!(!status.success() && log.contains("has 3 partitions but had 2"), "{status}: {log}");
-    scene.restart_connector_with(&["on.partitions.changed=allow"])?;
+    scene.events_arrive(50).await?;
     scene.end().await
 }
 

@@ -2,7 +2,6 @@
 
 use anyhow::Result;
 use pillion_test_postgres::Server;
-use pillion_tests::ledger::Breach;
 use pillion_tests::reader::{Reader, TOPIC};
 use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers::rows;
@@ -105,32 +104,17 @@ async fn rows_that_their_topic_cannot_take_cost_no_session_and_a_raised_limit_ho
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_added_under_a_running_connector_stop_it_until_that_is_allowed_and_cost_no_row() -> Result<()> {
+async fn partitions_added_under_a_running_connector_move_no_key() -> Result<()> {
     let mut scene = Scene::set().await?;
     pillion(&["topic", "alter", TOPIC, "--partitions", "3", "-b", &scene.broker.address()]).await?;
-    // A lost connection makes it ask for the topic's partitions, which it otherwise does every five minutes.
-    wait_for("the connector to stop", || async {
-        scene.writers.more(100).await?;
-        scene.broker.proxy.cut();
-        Ok(scene.connector.log().contains("has 3 partitions").then_some(()))
-    })
-    .await?;
-    assert!(!scene.connector.ended().await?.success());
-    // As a supervisor would.
-    scene.restart_connector()?;
-    let (status, log) = (scene.connector.ended().await?, scene.connector.log());
-    assert!(!status.success() && log.contains("has 3 partitions but had 2"), "{status}: {log}");
     scene.reader = Reader::of(&scene.broker.address(), 3)?;
-    scene.restart_connector_with(&["on.partitions.changed=allow"])?;
-    scene.reader.read_all(&rows(&scene.postgres.connect().await?).await?, PATIENCE).await?;
-    // Once is enough.
+    // A lost connection makes it ask for the topic's partitions, which it otherwise does every five minutes.
+    for _ in 0..3 {
+        scene.broker.proxy.cut();
+        scene.events_arrive(100).await?;
+    }
     scene.kill_connector().await?;
     scene.restart_connector()?;
-    scene.writers.more(100).await?;
-    let rows = scene.writers.stop().await?;
-    scene.reader.read_all(&rows, PATIENCE).await?;
-    // Keys have moved, which is what it stopped for.
-    let breaches = scene.reader.ledger.audit(&rows);
-    assert!(breaches.iter().all(|breach| matches!(breach, Breach::SteppedBack(..))), "{breaches:?}");
-    Ok(())
+    scene.events_arrive(100).await?;
+    scene.end().await
 }

@@ -43,3 +43,22 @@ async fn consume_ends_with_an_error_at_a_damaged_batch() -> Result<()> {
     ensure!(code == 1 && stdout.is_empty() && stderr.contains("cannot read t-0 at offset 0"), "{stdout}{stderr}");
     Ok(())
 }
+
+#[tokio::test]
+async fn verify_accepts_a_compacted_catalogue() -> Result<()> {
+    let parent = tempfile::tempdir()?;
+    let (data, topics) =
+        (parent.path().join("data"), Vec::from_iter((0..50).map(|n| format!("{n}-{}", "x".repeat(200)))));
+    let mut broker = Pillion::server("broker").data(&data).set(["log.cleaner.backoff.ms=100"]).start().await?;
+    broker.cli("topic create").args(&topics).succeed().await?;
+    let is_compacted = || broker.log().lines().any(|line| line.contains("compacted") && line.contains("catalogue"));
+    for retention_ms in 1_000_000_000..1_000_001_000 {
+        if is_compacted() {
+            break;
+        }
+        broker.cli(&format!("topic alter --set retention.ms={retention_ms}")).args(&topics).succeed().await?;
+    }
+    ensure!(is_compacted(), "{}", broker.log());
+    broker.terminate().await?;
+    Pillion::new("log verify").arg(&data).succeed().await.map(drop)
+}

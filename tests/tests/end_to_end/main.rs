@@ -44,6 +44,7 @@ mod problem_outputs;
 mod problems;
 mod project;
 mod pruning;
+mod queue_defaults;
 mod read_model;
 mod replica_faults;
 mod replica_set;

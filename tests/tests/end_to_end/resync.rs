@@ -113,8 +113,8 @@ async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_requested_truncate_becomes_deletes_wherever_a_sink_could_misread_its_record() -> Result<()> {
-    let compacted = ["topic.creation.default.partitions=1", "topic.creation.default.cleanup.policy=compact"];
-    for settings in [&["resync.mode=report"][..], &["resync.max.bytes=0"], &compacted] {
+    let (single, expiring) = ("topic.creation.default.partitions=1", "topic.creation.default.cleanup.policy=delete");
+    for settings in [&["resync.mode=report"][..], &[expiring], &[single]] {
         let setup = Setup::new(ITEMS, &[&["skipped.operations=none"], settings].concat()).await?;
         let mut running = setup.start().await?;
         setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
@@ -127,35 +127,72 @@ async fn a_requested_truncate_becomes_deletes_wherever_a_sink_could_misread_its_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_truncate_keeps_its_records_and_is_followed_by_the_rows_where_deletes_would_be_incomplete() -> Result<()> {
-    for cause in ["snapshot.mode=no_data", "skipped.operations=d", "retention"] {
-        let settings = Vec::from_iter(["skipped.operations=none", cause].into_iter().filter(|it| it.contains('=')));
-        let setup = Setup::new(ITEMS, &settings).await?;
+async fn a_truncate_whose_deletes_would_be_incomplete_gets_no_record_in_several_partitions() -> Result<()> {
+    for cause in ["snapshot.mode=no_data", "skipped.operations=d", "topic.creation.default.cleanup.policy=delete"] {
+        let setup = Setup::new(ITEMS, &["skipped.operations=none", cause]).await?;
         let mut running = if cause.ends_with("no_data") { setup.stream().await? } else { setup.start().await? };
-        if cause == "retention" {
+        if cause.ends_with("delete") {
             setup.broker.cli("topic records delete --before end").arg(TOPIC).succeed().await?;
         }
         setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b'), (7, 'b')").await?;
-        let report = "may have lost rows";
-        until_logged(&running, report).await?;
-
-        let is_repeat = |value: &Value| value["op"] == "r" && value["after"]["name"] == "b";
-        let repeats = setup.records().await?.iter().filter(|(.., value)| is_repeat(value)).count();
-        assert_eq!((setup.count("t").await?, repeats), (3, 2), "{cause}");
-
-        // The report survives a restart, and ends only when the rows are published on request.
-        if cause != "retention" {
-            running.terminate().await?;
-            running = setup.stream().await?;
-            until_logged(&running, report).await?;
-            assert!(!running.log().contains(FRESH), "{cause}");
-            setup.command("cdc resync").succeed().await?;
-            until_logged(&running, FRESH).await?;
-            assert_eq!(setup.records().await?.iter().filter(|(.., value)| is_repeat(value)).count(), 4, "{cause}");
-        }
+        until_logged(&running, "pillion cdc resync").await?;
+        wait_for("the new rows", || async { Ok((setup.count("c").await? == 2).then_some(())) }).await?;
+        assert_eq!(setup.count("t").await?, 0, "{cause}");
         running.terminate().await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unused_topic_is_compacted_whoever_created_it_and_doctor_reports_one_that_expires() -> Result<()> {
+    for (setting, policy) in
+        [("client.id=default", "compact"), ("topic.creation.default.cleanup.policy=delete", "delete")]
+    {
+        let setup = Setup::new(ITEMS, &[setting]).await?;
+        setup.broker.cli("topic create --config cleanup.policy=delete").arg(TOPIC).succeed().await?;
+        let mut running = setup.start().await?;
+        let description = setup.broker.cli("topic describe").arg(TOPIC).succeed().await?;
+        assert!(description.contains(policy), "{description}");
+        let (_, findings, _) = setup.command("doctor").output().await?;
+        assert_eq!(findings.contains("cleanup.policy=compact"), policy == "delete", "{findings}");
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+const DOCUMENTS: &str = "CREATE TABLE items (id int PRIMARY KEY, name text, body text, until timestamp DEFAULT 'infinity');
+    INSERT INTO items SELECT n, 'a', (SELECT string_agg(md5(m::text), '') FROM generate_series(1, 200) m) FROM generate_series(1, 6) n";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_has_its_large_values_and_the_audit_reports_a_placeholder() -> Result<()> {
+    for (setting, bytes, code) in [("client.id=default", 6400, 0), ("unavailable.value.mode=placeholder", 28, 1)] {
+        let setup = Setup::new(DOCUMENTS, &[setting]).await?;
+        let mut running = setup.start().await?;
+        setup.run("UPDATE items SET name = 'b' WHERE id = 1").await?;
+        let find = || async { Ok(setup.records().await?.into_iter().find(|(.., value)| value["op"] == "u")) };
+        let row = &wait_for("the update", find).await?.2["after"];
+        assert_eq!((row["body"].as_str().map(str::len), &row["until"]), (Some(bytes), &json!("infinity")));
+        assert_eq!(setup.command("cdc audit").output().await?.0, code, "{setting}");
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_whose_values_may_not_be_read_waits_for_a_resynchronization() -> Result<()> {
+    let setup = Setup::new(DOCUMENTS, &[]).await?;
+    setup.command("cdc init --role reader --apply").succeed().await?;
+    let url = setup.postgres.url().replace("postgres@", "reader@");
+    let mut running = Pillion::connector(&url, setup.broker.address()).set(&setup.settings).spawn()?;
+    wait_for("the first snapshot", || async { Ok((setup.count("r").await? == 6).then_some(())) }).await?;
+    setup.run("REVOKE SELECT ON items FROM reader; UPDATE items SET name = 'b' WHERE id = 1").await?;
+    until_logged(&running, "cannot be reselected").await?;
+
+    setup.run("GRANT SELECT ON items TO reader").await?;
+    until_logged(&running, FRESH).await?;
+    assert_eq!(setup.count("u").await?, 0);
+    setup.command("cdc audit").succeed().await?;
+    running.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,31 +266,23 @@ async fn changes_that_leave_the_values_equal_cause_no_snapshot_or_warning() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reported_table_stays_stale_until_the_audit_repairs_it() -> Result<()> {
-    for (setting, advice) in
-        [("resync.mode=report", "With resync.mode=always"), ("resync.max.bytes=1", "larger than resync.max.bytes")]
-    {
-        let setup = Setup::new(ITEMS, &[setting]).await?;
-        setup.start().await?.terminate().await?;
-        setup.run("ALTER TABLE items ALTER id TYPE int USING id + 1, ALTER name TYPE varchar(9) USING CASE id WHEN 2 THEN 'b' ELSE name END").await?;
-        let mut running = setup.spawn()?;
-        until_logged(&running, advice).await?;
-        let (code, findings, _) = setup.command("cdc audit --json").output().await?;
-        let findings = &serde_json::from_str::<Value>(&findings)?[0];
-        let keys = ["missingKeys", "extraKeys", "differentKeys"].map(|kind| findings[kind].to_string());
-        assert_eq!(keys, [7, 1, 3].map(|id| json!([json!({ "id": id }).to_string()]).to_string()));
-        assert_eq!((code, &findings["equal"], setup.count("r").await?), (1, &json!(4), 6));
-        let doctor = setup.command("doctor").output().await?.1;
-        assert!(
-            doctor.split_whitespace().collect::<Vec<_>>().join(" ").contains("public.items may differ"),
-            "{doctor}"
-        );
+    let setup = Setup::new(ITEMS, &["resync.mode=report"]).await?;
+    setup.start().await?.terminate().await?;
+    setup.run("ALTER TABLE items ALTER id TYPE int USING id + 1, ALTER name TYPE varchar(9) USING CASE id WHEN 2 THEN 'b' ELSE name END").await?;
+    let mut running = setup.spawn()?;
+    until_logged(&running, "With resync.mode=always").await?;
+    let (code, findings, _) = setup.command("cdc audit --json").output().await?;
+    let findings = &serde_json::from_str::<Value>(&findings)?[0];
+    let keys = ["missingKeys", "extraKeys", "differentKeys"].map(|kind| findings[kind].to_string());
+    assert_eq!(keys, [7, 1, 3].map(|id| json!([json!({ "id": id }).to_string()]).to_string()));
+    assert_eq!((code, &findings["equal"], setup.count("r").await?), (1, &json!(4), 6));
+    let doctor = setup.command("doctor").output().await?.1;
+    assert!(doctor.split_whitespace().collect::<Vec<_>>().join(" ").contains("public.items may differ"), "{doctor}");
 
-        let repaired = setup.command("cdc audit --repair").succeed().await?;
-        assert!(repaired.ends_with("public.items: 6 equal\n"), "{repaired}");
-        until_logged(&running, FRESH).await?;
-        running.terminate().await?;
-    }
-    Ok(())
+    let repaired = setup.command("cdc audit --repair").succeed().await?;
+    assert!(repaired.ends_with("public.items: 6 equal\n"), "{repaired}");
+    until_logged(&running, FRESH).await?;
+    running.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -181,21 +181,23 @@ async fn init_says_ready_only_for_a_start_that_succeeds() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_takeover_reports_unknown_converters_and_a_table_without_key_or_type() -> Result<()> {
+async fn a_takeover_needs_the_converters_and_reports_a_table_without_key_or_type() -> Result<()> {
     let (files, server) = (tempfile::tempdir()?, Server::start().await?);
     let client = server.connect().await?;
     client
         .batch_execute(&(TABLE.replace("aggregateid text,", "") + "CREATE PUBLICATION dbz_publication FOR ALL TABLES"))
         .await?;
     client.batch_execute("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')").await?;
-    let mut running = run(write(&files, "shop", &server, "")?).arg("--adopt-slot").start().await?;
+    let takeover = run(write(&files, "shop", &server, "")?).arg("--adopt-slot");
+    let refusal = takeover.fail().await?;
+    assert!(refusal.contains("not set: key.converter, value.converter"), "{refusal}");
+    let mut running = takeover.set(["key.converter=plain", "value.converter=plain"]).start().await?;
     let native = || running.cli("cdc --auto-init --set ui.listen=none --postgres").arg(server.url());
     assert!(native().set(["table.field.event.type=type"]).fail().await?.contains("no column `type`"));
     client.batch_execute(&event("1")).await?;
     let mut second = native().spawn()?;
     assert_eq!(values(&running, 2).await?, ["1", "1"]);
     second.terminate().await?;
-    until_reported(&running, "converters-unknown").await?;
     until_reported(&running, "key-missing").await?;
     running.terminate().await
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_kit::{Cgroup, Process, Program, program};
+use pillion_test_kit::{Cgroup, Pillion, Process, Program, program};
 use pillion_test_postgres::HeldPort;
 use tempfile::TempDir;
 
@@ -53,6 +53,13 @@ impl Container {
     pub(crate) async fn restart(&mut self) -> Result<()> {
         self.broker = launch(&self.cgroup, &self.volume, self.address(), self.console()).await?;
         Ok(())
+    }
+
+    /// Stops the broker, checks its data directory, and starts it again.
+    pub(crate) async fn verify(&mut self) -> Result<()> {
+        self.broker.terminate().await?;
+        Pillion::new("log verify").arg(self.volume.root().join("data")).succeed().await?;
+        self.restart().await
     }
 
     pub(crate) fn out_of_memory_kills(&self) -> Result<u64> {

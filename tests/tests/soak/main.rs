@@ -90,6 +90,7 @@ async fn soak(container: &mut Container, seed: u64, rounds: u64) -> Result<()> {
     }
     ledger.ensure_is_significant()?;
     drop(outbox);
+    container.verify().await?;
     load::delete_everything(container.address()).await?;
     wait_for("the volume to be nearly empty", || async { Ok((container.used_bytes()? < 64 << 20).then_some(())) }).await
 }

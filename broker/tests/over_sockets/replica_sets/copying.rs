@@ -5,9 +5,10 @@ use std::path::Path;
 use bytes::Bytes;
 use pillion_broker::{Disk, ReplicaSetCommand};
 use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use pillion_wire::messages::{DeleteRecordsRequest, ProduceRequest};
+use pillion_wire::messages::{DeleteRecordsRequest, FindCoordinatorRequest, ProduceRequest};
 use pillion_wire::records::{Compression, Record};
 
+use crate::groups::member::commit;
 use crate::replica_sets::set::{Set, TOPIC};
 use crate::support::{
     Client, batch, batch_of, create_topic, delete_topic, list_offset, produce, produce_request, produce_with, read_all,
@@ -80,6 +81,38 @@ fn a_follower_that_missed_a_tombstone_copies_the_compacted_log_again() {
     set.start(follower);
     let mut client = client_of_copy(&set, follower);
     assert_eq!(["kept", "deleted", "counter"].map(|key| has(&mut client, key)), [true, false, true]);
+}
+
+#[test]
+fn a_follower_keeps_the_tombstone_that_a_group_has_not_read() {
+    let set = Set::formed(3, &[("log.cleaner.backoff.ms", "20")]);
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "14"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("delete.retention.ms", "0"),
+    ];
+    let (mut client, topics) = (set.leader_client(), ["read", "unread"]);
+    let put = |client: &mut Client, topic: &str, key: &'static str, value: Option<&'static str>| {
+        let record = Record { key: Some(key.into()), value: value.map(Bytes::from), ..Record::default() };
+        assert_eq!(produce(client, topic, 0, batch_of(&[record], Compression::None, None)).error_code, 0);
+    };
+    let has_tombstone =
+        |client: &mut Client, topic: &str| read_all(client, topic, 0).iter().any(|it| it.value.is_none());
+    for topic in topics {
+        create_topic(&mut client, topic, 1, &settings);
+        put(&mut client, topic, "deleted", Some("value"));
+    }
+    client.call(&FindCoordinatorRequest::default(), 3);
+    set.wait_for("the commit", || (commit(&mut client, "copy", "read", 0, 1) == 0).then_some(()));
+    topics.iter().for_each(|topic| put(&mut client, topic, "deleted", None));
+    set.wait_for("the other tombstone's removal", || {
+        topics.iter().for_each(|topic| put(&mut client, topic, "counter", Some("value")));
+        (!has_tombstone(&mut client, "unread")).then_some(())
+    });
+
+    let follower = set.followers()[0];
+    assert!(has_tombstone(&mut client_of_copy(&set, follower), "read"));
 }
 
 #[test]

@@ -20,6 +20,7 @@ use super::value::Value;
 use crate::catalog::{ColumnDetails, TypeCatalog, TypeKind};
 use crate::postgres::pgoutput::Column;
 use codec::Codec;
+pub(crate) use codec::JSON;
 pub(crate) use options::{SETTINGS, TypeOptions};
 
 /// A value that its column's schema cannot hold. The message never contains the value.

@@ -31,7 +31,7 @@ pub(super) struct Alter {
     /// Remove values from a list setting; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
     subtract: Vec<(String, String)>,
-    /// Increase the number of partitions to this total. Keys then map to different partitions
+    /// Increase the number of partitions to this total. Kafka producers then map keys to different partitions
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Print JSON

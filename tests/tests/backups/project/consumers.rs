@@ -4,8 +4,8 @@ use anyhow::Result;
 use pillion_test_kit::{Pillion, Running, wait_for};
 use pillion_test_postgres::Server;
 
-use super::{Project, TEN_SLOTS, until_healthy, until_problems};
-use crate::scene::{EVENTS, lines};
+use super::{INSERT, Project, TEN_SLOTS, until_healthy, until_problems};
+use crate::scene::{EVENTS, lines, until};
 
 async fn consume_in_group(running: &Running, flags: &str) -> Result<String> {
     running.cli(&format!("consume {EVENTS} --group billing --exit-at-end {flags}")).succeed().await
@@ -21,7 +21,7 @@ async fn until_subscriptions_caught_up(running: &Running) -> Result<()> {
 }
 
 #[tokio::test]
-async fn added_partitions_stop_nothing_and_are_reported_only_if_a_group_lags() -> Result<()> {
+async fn keys_move_to_added_partitions_only_on_request_and_once_every_group_has_caught_up() -> Result<()> {
     let settings = format!(
         "declared.topics = ['{EVENTS}']\ntopic.creation.default = {{ partitions = 5, retention.ms = 987654321 }}"
     );
@@ -32,27 +32,54 @@ async fn added_partitions_stop_nothing_and_are_reported_only_if_a_group_lags() -
     project.assert_delivered(&running, 3).await?;
     assert_eq!(consume_in_group(&running, "").await?, lines(1..=3));
     assert!(running.cli("topic describe --json").arg(EVENTS).succeed().await?.contains("987654321"));
-    until_subscriptions_caught_up(&running).await?;
     running.cli("topic alter --partitions 3").arg(EVENTS).succeed().await?;
-    // The connector notices at its start, or within five minutes.
     project.stop(running).await?;
 
+    let partitions =
+        async |running: &Running| running.cli("consume --exit-at-end --format %p").arg(EVENTS).succeed().await;
     let running = project.run().await?;
     project.send(4..=4).await?;
-    project.until_received(&running, 4).await?;
-    until_healthy(&running).await?;
-    let in_added_partition = consume_in_group(&running, "--from end --format %p:%s").await?;
-    assert!(["1:4", "2:4"].contains(&in_added_partition.trim()), "{in_added_partition}");
-    project.send(5..=5).await?;
-    project.until_received(&running, 5).await?;
+    project.assert_delivered(&running, 4).await?;
+    until_problems(&running, |list| list.contains("only 1 of the 3 partitions") && list.contains("=current")).await?;
+    until_subscriptions_caught_up(&running).await?;
     project.stop(running).await?;
 
-    project.edit("machine.toml", "']", ":4']")?;
-    let running = project.run().await?;
+    let run_with_all_partitions = project.command("run --set topic.key.partitions=current");
+    let running = run_with_all_partitions.clone().start().await?;
+    project.send(5..=5).await?;
+    project.assert_delivered(&running, 5).await?;
+    until_problems(&running, |list| list.contains("partitions-unused") && list.contains("billing")).await?;
+    assert_eq!(partitions(&running).await?, "00000");
+    assert_eq!(consume_in_group(&running, "").await?, lines(4..=5));
+    until_subscriptions_caught_up(&running).await?;
+    project.stop(running).await?;
+
+    let running = run_with_all_partitions.start().await?;
     project.send(6..=6).await?;
     assert_eq!(project.until_received(&running, 6).await?, lines(1..=6));
-    let problems = until_problems(&running, |list| list.contains("keys-moved")).await?;
-    assert!(problems.contains("from 3 to 4 partitions") && problems.contains("billing"), "{problems}");
+    until_healthy(&running).await?;
+    let in_added_partition = consume_in_group(&running, "--from end --format %p:%s").await?;
+    assert!(["1:6", "2:6"].contains(&in_added_partition.trim()), "{in_added_partition}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn keys_stay_in_their_partitions_with_any_number_of_topics() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let send = format!("{INSERT} SELECT 't' || n, 'k', 'Placed', '1' FROM generate_series(1, 140) n");
+    let until_received = async |count: u32| {
+        until(&project.payments().await?, &format!("SELECT count(*) = {count} FROM pillion.received_events")).await
+    };
+    let running = project.run().await?;
+    project.execute(&send).await?;
+    until_received(140).await?;
+    running.cli("topic alter outbox.event.t140 --partitions 3").succeed().await?;
+    project.stop(running).await?;
+
+    let running = project.run().await?;
+    project.execute(&send).await?;
+    until_received(280).await?;
+    assert_eq!(running.cli("consume outbox.event.t140 --exit-at-end --format %p").succeed().await?, "00");
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 mod closed;
 mod consumers;
 mod database_owner;
+mod decisions;
 mod development;
 mod erasure;
 mod folder;
@@ -13,7 +14,9 @@ mod ownership;
 mod planned_work;
 mod postgres_19;
 mod probes;
+mod readers;
 mod recovery;
+mod refusals;
 mod removal;
 mod retention;
 mod setup;
@@ -99,7 +102,7 @@ impl Project {
     async fn in_one_file(settings: &str) -> Result<Self> {
         let project = Self::new(TEN_SLOTS, settings).await?;
         let machine = fs::read_to_string(project.path("machine.toml"))?;
-        project.edit("pillion.toml", "\non.error =", &format!("\n{machine}\non.error ="))?;
+        project.edit("pillion.toml", "\noutbox.retention.ms =", &format!("\n{machine}\noutbox.retention.ms ="))?;
         Ok(project)
     }
 

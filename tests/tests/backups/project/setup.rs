@@ -27,8 +27,9 @@ async fn the_rows_of_an_added_outbox_are_reported_with_the_command_that_publishe
     project.stop(project.run_with_history().await?).await?;
     add_outbox(&project).await?;
 
-    let (code, _, warnings) = project.setup().output().await?;
-    assert!(code == 0 && warnings.contains("public.events already has rows"), "{warnings}");
+    let warnings = project.setup().fail().await?;
+    assert!(warnings.contains("public.events already has rows"), "{warnings}");
+    project.setup().args(["--accept", "earlier-rows"]).succeed().await?;
     let (code, _, repeated) = project.setup().output().await?;
     assert!(code == 0 && !repeated.contains("already has rows"), "{repeated}");
     let running = project.run().await?;

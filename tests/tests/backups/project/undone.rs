@@ -114,6 +114,35 @@ async fn the_lost_commits_of_each_failover_are_skipped_without_a_person() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_undone_event_returns_neither_as_a_dead_letter_nor_as_a_republished_copy() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, "on.error = 'dead-letter'").await?;
+    let running = project.run_with_history().await?;
+    let promoted = project.copy_server().await?;
+    let lost = format!(
+        "{INSERT} VALUES ('order line', 'k', 'Placed', '100');
+         INSERT INTO pillion.outbox (id, aggregatetype, aggregateid, type, payload) VALUES ('{DERIVED_ID}', 'order', 'k', 'Placed', '101')"
+    );
+    project.execute(&lost).await?;
+    project.until_received(&running, 101).await?;
+    project.command("outbox republish --connector orders --id").arg(DERIVED_ID).succeed().await?;
+    project.stop(running).await?;
+    project.replace_server(promoted);
+
+    let running = project.run().await?;
+    project.send(4..=4).await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await?;
+    let replay = project.command("dead-letter replay 0:0 --connector orders --column aggregatetype=order");
+    let (code, output, error) = replay.output().await?;
+    assert!(code == 1 && [output, error].concat().contains("has undone this event"));
+
+    project.payments().await?.batch_execute("DELETE FROM pillion.received_events").await?;
+    project.command(&format!("subscription redeliver payments --topic {EVENTS} --yes")).succeed().await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4]).await?;
+    replay.arg("--force").succeed().await?;
+    project.assert_waiting(&running, &[1, 2, 3, 4, 100]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn lost_commits_are_delivered_if_the_setting_asks_for_it() -> Result<()> {
     let mut project = Project::new(TEN_SLOTS, "undone.events = 'deliver'").await?;
     let running = project.run_with_history().await?;

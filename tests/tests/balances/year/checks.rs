@@ -88,6 +88,9 @@ pub(super) async fn only_lost_commits(year: &Year) -> Result<()> {
     loop {
         let overview = http::get(&console, "/api/overview").await?.body;
         let problems = overview["problems"].as_array().context("the overview has no list of problems")?;
+        // Added partitions stay unused, unless a restore has removed them again.
+        let problems =
+            Vec::from_iter(problems.iter().filter(|it| !it["detail"].to_string().contains("12 of the 17 partitions")));
         let are_listed = losers.iter().all(|service| problems.iter().any(|problem| is_loss(problem, service)));
         if are_listed && problems.len() == losers.len() {
             return Ok(());

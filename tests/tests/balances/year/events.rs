@@ -13,7 +13,7 @@ use tokio_postgres::Client;
 use uuid::Uuid;
 
 use super::attended::{lose_volume_without_backups, restore_point_in_time};
-use super::outbox::{migrate, replay_late};
+use super::outbox::{migrate, replay_late, send_too_large};
 use super::releases::remove_handler;
 use super::service::ROLES;
 use super::staging::deploy_staging;
@@ -61,6 +61,9 @@ events! {
     KillRecovery => kill_recovery,
     Staging => deploy_staging,
     LongStop => long_stop,
+    ServiceDown => service_down,
+    AddPartitions => add_partitions,
+    TooLarge => send_too_large,
     RemoveHandler => remove_handler,
     PointInTime => restore_point_in_time,
     LoseVolumeWithoutBackups => lose_volume_without_backups,
@@ -84,7 +87,14 @@ impl Event {
     pub(super) fn is_outage(self) -> bool {
         !matches!(
             self,
-            Self::EmptyPartitions | Self::ReplayLate | Self::MigrateOutbox | Self::LongStop | Self::RemoveHandler
+            Self::EmptyPartitions
+                | Self::ReplayLate
+                | Self::MigrateOutbox
+                | Self::LongStop
+                | Self::ServiceDown
+                | Self::AddPartitions
+                | Self::TooLarge
+                | Self::RemoveHandler
         )
     }
 }
@@ -290,9 +300,7 @@ async fn long_stop(year: &mut Year) -> Result<()> {
     pause(year.services.iter().map(|service| service.retention_ms).max().unwrap_or(0) + 5000).await;
     let old = format!("outbox WHERE seq < (SELECT seq FROM outbox WHERE id = '{id}')");
     let old_count = count(&year.services[0].database, &old).await?;
-    // The first check of the retention comes one interval after the start, by default five minutes. Subscriptions need that
-    // time to read what was published just before the stop, and cannot even connect within this year's one second.
-    year.pillion.restart_with(&["--set=log.retention.check.interval.ms=20000"])?;
+    year.pillion.restart()?;
     let received =
         format!("(SELECT id FROM received_events UNION ALL SELECT id::text FROM effects) e WHERE id = '{id}'");
     until_some(&year.services[1].database, &received).await?;
@@ -309,21 +317,52 @@ async fn long_stop(year: &mut Year) -> Result<()> {
         "the backlog is pruned"
     );
     year.pillion.line_with("deleted old segments").await?;
-    // The same round continues with the other partitions.
-    pause(2000).await;
-    // The workers may need longer than the topics' retention for the backlog, so the records are noted meanwhile.
-    let backlog = "received_events WHERE received_at < now() - interval '10 s'";
-    let deadline = Instant::now() + 2 * PATIENCE;
-    loop {
+    checks::read_topics(year).await?;
+    until_backlog_is_handled(year).await
+}
+
+/// A service and its database are away for longer than every retention, while the other one writes.
+async fn service_down(year: &mut Year) -> Result<()> {
+    year.services[0].disconnect_clients().await?;
+    year.services[0].disconnect_pillion().await?;
+    let longest = Duration::from_millis(year.services.iter().map(|service| service.retention_ms).max().unwrap_or(0));
+    let deadline = Instant::now() + longest.max(retention::TOPIC_RETENTION) + Duration::from_secs(15);
+    while Instant::now() < deadline {
         checks::read_topics(year).await?;
-        if count(&year.services[0].database, backlog).await? + count(&year.services[1].database, backlog).await? == 0 {
-            break;
-        }
-        ensure!(Instant::now() < deadline, "the workers do not finish the backlog");
         pause(5000).await;
     }
-    year.pillion.terminate().await?;
-    year.pillion.restart()
+    year.services[0].reconnect();
+    until_backlog_is_handled(year).await
+}
+
+/// The service's topic gains partitions while the other service has a backlog, and the connector starts again.
+async fn add_partitions(year: &mut Year) -> Result<()> {
+    year.services[1].disconnect_pillion().await?;
+    let deposits = format!("SELECT deposit((n % {KEYS})::text, n) FROM generate_series(1, 200) n");
+    year.services[0].execute(&deposits).await?;
+    pause(2000).await;
+    year.client(&format!("topic alter {} --partitions 17", year.services[0].name)).succeed().await?;
+    year.pillion.kill().await?;
+    year.pillion.restart()?;
+    year.services[0].execute(&deposits).await?;
+    year.pillion.line_with("replication started").await?;
+    pause(3000).await;
+    year.services[1].reconnect();
+    until_backlog_is_handled(year).await
+}
+
+/// The workers may need longer than the topics' retention for a backlog, so the records are noted meanwhile.
+async fn until_backlog_is_handled(year: &mut Year) -> Result<()> {
+    let backlog = "received_events WHERE received_at < now() - interval '10 s'";
+    let deadline = Instant::now() + 4 * PATIENCE;
+    loop {
+        pause(5000).await;
+        checks::read_topics(year).await?;
+        if count(&year.services[0].database, backlog).await? + count(&year.services[1].database, backlog).await? == 0 {
+            return Ok(());
+        }
+        ensure!(Instant::now() < deadline, "the workers do not finish the backlog");
+    }
 }
 
 /// Both are older than published events. One commits in the gap, and the other while the recovery waits for it.

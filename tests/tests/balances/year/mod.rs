@@ -153,7 +153,10 @@ impl Year {
         releases::deploy_all_handlers(self).await?;
         let effects = checks::histories(self).await?;
         println!("seed {}, {:.1?}: {effects} effects are correct", self.seed, started.elapsed());
-        checks::problems(self).await
+        checks::problems(self).await?;
+        self.pillion.terminate().await?;
+        chosen(Pillion::new("log verify data")).current_dir(&self.folder).succeed().await?;
+        self.pillion.restart()
     }
 
     /// Waits until events flow in both directions, and notes the topics' records before they expire.

@@ -7,17 +7,45 @@ use pillion_test_kit::PATIENCE;
 use uuid::Uuid;
 
 use super::{Year, command};
-use crate::databases::count;
+use crate::databases::{count, until_none};
 use crate::workload::pause;
 
-/// A deposit is too large. It is corrected in the table, and replayed after a migration, once pruning has passed it.
+const CONSTRAINTS: &str = "pg_constraint WHERE conrelid = 'outbox'::regclass AND starts_with(conname, 'pillion: ')";
+const TOO_LARGE: &str = "to_jsonb(repeat('1', 1100000))";
+
+/// The outbox refuses a deposit that is too large. One that evades the constraint holds up its key's next deposit until it
+/// is corrected.
+pub(super) async fn send_too_large(year: &mut Year) -> Result<()> {
+    let (service, id) = (&year.services[0], Uuid::new_v4());
+    let deposit = format!(
+        "INSERT INTO accounts VALUES ('{id}', 1); INSERT INTO sent (id, key, amount) VALUES ('{id}', '{id}', 1);
+        INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES ('{id}', 'account', '{id}', 'Deposit', {TOO_LARGE});
+        SELECT deposit('{id}', 2)"
+    );
+    let refusal = service.execute(&deposit).await.err().map(|error| format!("{error:#}"));
+    ensure!(refusal.as_ref().is_some_and(|it| it.contains("max.event.bytes")), "the outbox responds with {refusal:?}");
+
+    service
+        .execute(r#"ALTER TABLE outbox DROP CONSTRAINT "pillion: an event has up to 1047552 bytes (max.event.bytes)""#)
+        .await?;
+    service.execute(&deposit).await?;
+    year.pillion.line_with(&format!("outbox give-up {id}")).await?;
+    year.services[0].execute(&format!("UPDATE outbox SET payload = '1' WHERE id = '{id}'")).await?;
+    until_horizon_passes(year).await
+}
+
+/// With dead letters, a deposit is too large. It is corrected in the table, and replayed after a migration, once pruning has
+/// passed it.
 pub(super) async fn replay_late(year: &mut Year) -> Result<()> {
+    year.pillion.terminate().await?;
+    year.pillion.restart_with(&["--set=on.error=dead-letter"])?;
+    until_none(&year.services[0].database, CONSTRAINTS).await?;
     // A replayed event follows the later ones, so it has a key of its own.
     let id = Uuid::new_v4();
     let deposit = format!(
         "INSERT INTO accounts VALUES ('{id}', 1); INSERT INTO sent (id, key, amount) VALUES ('{id}', '{id}', 1);
         INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-        VALUES ('{id}', 'account', '{id}', 'Deposit', to_jsonb(repeat('1', 1100000)))"
+        VALUES ('{id}', 'account', '{id}', 'Deposit', {TOO_LARGE})"
     );
     year.services[0].execute(&deposit).await?;
     let later: Uuid =
@@ -36,6 +64,9 @@ pub(super) async fn replay_late(year: &mut Year) -> Result<()> {
     let replayed =
         command(&year.folder, "dead-letter replay --all").args(["--connector", service.name]).succeed().await?;
     ensure!(replayed.starts_with("replaced"), "{replayed}");
+    year.until_caught_up().await?;
+    year.pillion.terminate().await?;
+    year.pillion.restart()?;
     until_horizon_passes(year).await
 }
 

@@ -62,7 +62,8 @@ pub(super) async fn end_outage(year: &mut Year) -> Result<()> {
     for service in &year.services {
         service.execute("DELETE FROM outage").await?;
     }
-    set_topic_retention(year, TOPIC_RETENTION).await
+    // The broker's time applies again, and waits for the subscriptions.
+    alter_topics(year, "--unset retention.ms").await
 }
 
 /// Waits until pruning has deleted the oldest row that precedes the current outage.
@@ -80,10 +81,13 @@ pub(super) async fn until_oldest_row_is_pruned(service: &Service) -> Result<()> 
 }
 
 async fn set_topic_retention(year: &Year, retention: Duration) -> Result<()> {
+    alter_topics(year, &format!("--set retention.ms={}", retention.as_millis())).await
+}
+
+async fn alter_topics(year: &Year, flags: &str) -> Result<()> {
     wait_for("the broker to listen", || async { Ok(TcpStream::connect(year.listener.address()).await.ok()) }).await?;
     for service in &year.services {
-        let alter = format!("topic alter {} --set retention.ms={}", service.name, retention.as_millis());
-        year.client(&alter).succeed().await?;
+        year.client(&format!("topic alter {} {flags}", service.name)).succeed().await?;
     }
     Ok(())
 }
