@@ -30,7 +30,8 @@ BEGIN
     WHERE attrelid = target AND attname = ANY (names) ORDER BY attname = names[1] LIMIT 1;
     CONTINUE WHEN strpos(col.old, 'pillion.taken_context') > 0;
     IF col.old !~ '^NULL' OR col.width < 55 OR col.type NOT IN ('text', 'character varying', 'character', 'json', 'jsonb')
-      OR EXISTS (SELECT FROM pg_constraint WHERE conrelid = target AND col.attnum = ANY (conkey) AND contype <> 'n')
+      OR EXISTS (SELECT FROM pg_constraint WHERE conrelid = target AND col.attnum = ANY (conkey) AND contype <> 'n'
+        AND NOT starts_with(conname, 'pillion: '))
       OR EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND (refobjid, refobjsubid) = (target, col.attnum))
     THEN
       RAISE 'column % of % cannot get the default. Give it the type text, without a default, constraint or index', col.attname, target;

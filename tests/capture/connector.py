@@ -8,6 +8,13 @@ from contextlib import ExitStack
 
 from harness import Program, run, wait_for
 
+# Pillion's defaults differ from these where Debezium's lose a value or a row.
+DEBEZIUMS_DEFAULTS = [
+    "unavailable.value.mode=placeholder",
+    "resync.mode=report",
+    "topic.creation.default.cleanup.policy=delete",
+]
+
 
 def start(pillion, folder, url, bootstrap, properties, *flags):
     """Starts `pillion cdc` with the file that Kafka Connect would export for these properties."""
@@ -79,7 +86,7 @@ def publish(pillion, folder, database, bootstrap, scenarios):
     with ExitStack() as stack:
         connectors = {}
         for name, properties in scenarios.items():
-            flags = ["--auto-init", "--set=on.error=dead-letter"]
+            flags = ["--auto-init", *(f"--set={setting}" for setting in DEBEZIUMS_DEFAULTS)]
             connectors[name] = start(pillion, folder, database.url, bootstrap, properties, *flags)
             stack.callback(connectors[name].kill)
 

@@ -13,7 +13,7 @@ use pillion_wire::ErrorCode;
 use super::BrokerState;
 use crate::config::group::{GroupConfig, RETAINED_TOPICS};
 use crate::config::topic::ConfigChange;
-use crate::coordinator::groups::coordinator::HostedShard;
+use crate::coordinator::groups::coordinator::{HostedShard, OFFSETS_TOPIC};
 use crate::coordinator::groups::description::GroupType;
 use crate::metadata::catalogue::GroupConfigChangeError;
 use crate::partition::Partition;
@@ -72,6 +72,9 @@ impl BrokerState {
     /// # Errors
     /// The reason why a coordinator does not serve. Some groups have not been visited then.
     pub(crate) fn visit_readers(&self, visit: &mut dyn FnMut(&Reader)) -> Result<(), ErrorCode> {
+        if self.groups.shards().next().is_none() && self.topics.by_name(OFFSETS_TOPIC).is_some() {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         // A subscription has its setting before its first commit creates the group.
         let mut unvisited = BTreeSet::from_iter(self.group_configs.permanent_readers());
         for shard in self.groups.shards() {

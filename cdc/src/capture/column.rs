@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::error::ChangeError;
-use super::mapping::{ColumnMapper, JSON};
+use super::mapping::ColumnMapper;
 use super::masks::Mask;
 use super::options::{CaptureOptions, qualified};
 use super::schema::{Kind, Schema};
@@ -60,7 +60,7 @@ impl Column {
             _ => false,
         };
         let (mut zero, mut unavailable) = (mapper.zero(), mapper.unavailable(&options.placeholder));
-        if options.reselects && schema.name.as_deref() == Some(JSON) {
+        if options.reselects && mapper.is_json() {
             // Only a row that is about to be deleted or published again gets it, so a sink must be able to store it.
             unavailable = serde_json::Value::from(String::from_utf8_lossy(&options.placeholder)).to_string().into();
         }

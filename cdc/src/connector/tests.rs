@@ -78,7 +78,7 @@ fn start(
     verdicts: &[Verdict],
     adjust: impl FnOnce(&mut ConnectorConfig),
 ) -> Running {
-    let postgres = "postgresql://me@localhost/shop".parse().unwrap();
+    let postgres = "postgresql://me@127.0.0.1:1/shop".parse().unwrap();
     let mut config = Connector::new(ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]));
     config.delivery = Delivery::AtLeastOnce;
     adjust(&mut config);
@@ -204,7 +204,7 @@ async fn a_poison_row_stops_the_connector_with_position_and_reason() {
     let (record, cluster) = (Arc::clone(&running.record), running.cluster.clone());
     let error = running.task.await.unwrap().unwrap_err();
     let text = pillion_trace_context::causes::text(&error);
-    for part in ["row 2 of the transaction at 0/14 in public.outbox (id c)", "on.error=skip", "not a topic/"] {
+    for part in ["row 2 of the transaction at 0/14 in public.outbox (id c)", "outbox give-up c", "not a topic/"] {
         assert!(text.contains(part), "{part} in {text}");
     }
     assert_eq!(record.lock().confirmed, [Lsn::new(11)]);
@@ -214,7 +214,8 @@ async fn a_poison_row_stops_the_connector_with_position_and_reason() {
 #[tokio::test(start_paused = true)]
 async fn a_record_the_broker_refuses_stops_the_connector_and_lets_no_position_pass() {
     let verdicts = [Verdict::Store, Verdict::Refuse];
-    let running = start(vec![Ok(transactions(&["a", "b", "c"]))], &verdicts, |_| {});
+    let running =
+        start(vec![Ok(transactions(&["a", "b", "c"])), Ok(transactions(&["a", "b", "c"]))], &verdicts, |_| {});
     let (record, cluster) = (Arc::clone(&running.record), running.cluster.clone());
     let error = running.task.await.unwrap().unwrap_err();
     assert!(matches!(error, ConnectorError::Row { .. }), "{error}");
@@ -291,7 +292,10 @@ async fn emitted_messages_count_as_rows_when_they_belong_to_a_transaction() {
     running.until(|running| running.confirmed() == Some(11)).await;
     assert_eq!(running.stored(), ["a"]);
 
-    let running = start(vec![Ok(vec![emitted(false, "outbox", "a")])], &[], turn_on);
+    let running = start(vec![Ok(vec![emitted(false, "outbox", "a")])], &[], |config| {
+        turn_on(config);
+        config.on_error = OnError::Stop;
+    });
     let error = running.task.await.unwrap().unwrap_err();
     assert!(pillion_trace_context::causes::text(&error).contains("pass true"), "{error}");
 }
@@ -311,7 +315,7 @@ async fn a_refusal_is_final_only_once_a_new_session_is_refused_too() {
 #[tokio::test(start_paused = true)]
 async fn a_broker_that_does_not_answer_is_said_before_its_timeout() {
     let source = ScriptedSource::new(vec![Ok(Vec::new())]);
-    let postgres = "postgresql://me@localhost/shop".parse().unwrap();
+    let postgres = "postgresql://me@127.0.0.1:1/shop".parse().unwrap();
     let config = Connector::new(ConnectorConfig::new(postgres, vec!["localhost:9092".to_owned()]));
     let (status, cancelled) = (config.status.clone(), CancellationToken::new());
     let cluster = ScriptedCluster { is_away: true, ..ScriptedCluster::default() };

@@ -1,5 +1,7 @@
 //! What must be true of a database before its tables can be captured. The connector, `cdc init` and doctor share it.
 
+use std::collections::BTreeSet;
+
 use super::{Check, CheckFailure, creation_note, identity, slot};
 use crate::capture::default_key;
 use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, is_named};
@@ -140,6 +142,13 @@ pub(crate) async fn check(
     let (column_problems, mut unread) = (columns(config, tables), Vec::new());
     if config.capture.snapshot.reads_tables() || config.capture.reselects() {
         unread = unreadable(client, config, tables).await?;
+    }
+    if !config.capture.snapshot.reads_tables() && !unread.is_empty() {
+        let query = "select oid::int8 from pg_class where oid = any($1::oid[])
+            and (relkind = 'p' or reltoastrelid <> 0 and relreplident <> 'f')";
+        let rows = client.query(query, &[&array(unread.iter().map(|(oid, _)| *oid))]).await?;
+        let reselected = BTreeSet::<i64>::from_iter(rows.iter().map(|row| row.get(0)));
+        unread.retain(|(oid, _)| reselected.contains(&i64::from(*oid)));
     }
     for table in &tables.catalog.tables {
         let oid = table.root().oid;

@@ -97,9 +97,9 @@ fn statement(config: &ConnectorConfig, table: &TableName) -> String {
     let (name, quoted, wanted) = (literal(&table.quoted()), table.quoted(), wanted(config, table));
     // The release records its error in a row that was scheduled before the constraint, so such a row must stay writable.
     let exemption = if config.schedule.table.as_ref() == Some(table) {
-        "format('scheduled_at < %L OR ', clock_timestamp()) || "
+        format!("concat((SELECT format('scheduled_at < %L OR ', clock_timestamp()) FROM {quoted} LIMIT 1)) || ")
     } else {
-        ""
+        String::new()
     };
     let add = |constraint: &Constraint| {
         format!(

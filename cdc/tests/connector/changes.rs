@@ -38,6 +38,7 @@ impl Setup {
             ("table.include.list", "public.items"),
             ("preset", "readable"),
             ("snapshot.mode", "no_data"),
+            ("on.error", "stop"),
         ];
         for (name, value) in
             usual.iter().filter(|(name, _)| settings.iter().all(|(set, _)| set != name)).chain(settings)

@@ -138,18 +138,19 @@ async fn old_partitions_are_dropped_whole_and_the_coming_ones_made() -> Result<(
 
 #[tokio::test]
 async fn a_table_without_times_goes_by_its_commits_where_they_are_kept() -> Result<()> {
-    let mut server = Server::start().await?;
-    let client = server.connect().await?;
-    let config = config(&server);
-    crate::set_up(&config, &Setup::default()).await?;
-    client.batch_execute("alter table outbox drop column created_at").await?;
+    let without_times = async |setting| {
+        let server = Server::start_with(&[setting]).await?;
+        let (client, config) = (server.connect().await?, config(&server));
+        crate::set_up(&config, &Setup::default()).await?;
+        client.batch_execute("alter table outbox drop column created_at").await?;
+        anyhow::Ok((server, client, config))
+    };
+    let (_server, _, config) = without_times("track_commit_timestamp=off").await?;
     let dry = PruneOptions { dry_run: true, older_than: Duration::ZERO, ..options() };
     let error = prune::prune(&config, &dry).await.unwrap_err();
     assert!(error.to_string().contains("track_commit_timestamp"), "{error}");
-    client.batch_execute("alter system set track_commit_timestamp = on").await?;
-    server.kill()?;
-    server.restart().await?;
-    let client = server.connect().await?;
+
+    let (_server, client, config) = without_times("track_commit_timestamp=on").await?;
     insert(&client, "outbox", 1).await?;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;

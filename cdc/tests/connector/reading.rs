@@ -113,7 +113,7 @@ async fn an_interrupted_snapshot_is_finished_without_snapshot_initial() -> Resul
     insert(&client, "outbox", 3).await?;
     let mut config = reading_tables(&config(&server), SourceMode::Replication);
     let said = halt(config.clone(), &recorder).await?;
-    assert!(said.contains("on.error=dead-letter") && said.contains("does not help"), "{said}");
+    assert!(said.contains(&format!("outbox give-up {}", id(2))), "{said}");
     insert(&client, "outbox", 4).await?;
     (config.source_options.snapshot, config.on_error) = (SnapshotMode::Never, OnError::Skip);
     publish_up_to(config, &recorder, 4).await?;

@@ -65,7 +65,7 @@ async fn records_are_those_that_the_connector_sent_from_the_named_event_on() -> 
 
 #[tokio::test]
 async fn a_time_chooses_rows_by_their_column() -> Result<()> {
-    let server = Server::start().await?;
+    let server = Server::start_with(&["track_commit_timestamp=off"]).await?;
     let client = server.connect().await?;
     let config = config(&server);
     crate::set_up(&config, &Setup::default()).await?;
@@ -130,6 +130,7 @@ async fn a_row_no_record_can_be_made_of_stops_or_is_left_out_as_configured() -> 
         insert(&client, "outbox", number).await?;
     }
     client.batch_execute(&format!("update outbox set aggregatetype = '/' where id = '{}'", id(1))).await?;
+    config.on_error = OnError::Stop;
     let recorder = Recorder::idempotent();
     let error = republish::republish_with(&config, &RepublishFrom::Id(id(0)), &recorder).await.unwrap_err();
     assert!(error.to_string().contains(&id(1)), "{error}");

@@ -142,7 +142,9 @@ async fn a_slot_of_someone_elses_and_a_slot_that_is_gone_are_refused_with_what_t
     let server = Server::start().await?;
     let client = with_rows(&server).await?;
     let made = Recorder::default();
-    let running = start(config(&server), &made);
+    let mut skipping = config(&server);
+    skipping.set("snapshot", "never")?;
+    let running = start(skipping, &made);
     running.until_streaming().await;
     running.stop().await?;
     let error = start(initial(&server), &Recorder::default()).task.await?.unwrap_err();

@@ -190,7 +190,9 @@ async fn a_snapshot_has_the_streams_rows_columns_and_values() -> Result<()> {
 
 #[tokio::test]
 async fn a_commit_that_waits_for_a_standby_is_not_overwritten() -> Result<()> {
-    let server = Server::start_with(&["synchronous_standby_names=absent", "synchronous_commit=local"]).await?;
+    // A connector that is named as a standby publishes a commit before it is visible.
+    let standbys = r#"synchronous_standby_names=2 (absent, "pillion pillion_tables")"#;
+    let server = Server::start_with(&[standbys, "synchronous_commit=local"]).await?;
     let (client, waiting) = (server.connect().await?, server.connect().await?);
     client
         .batch_execute("create table items (id int primary key, version int); insert into items values (1, 0)")

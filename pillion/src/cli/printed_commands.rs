@@ -32,6 +32,8 @@ fn the_fix_of_every_problem_has_only_complete_commands() {
             for (placeholder, value) in [
                 ("POSITION", "0:1"),
                 ("TOPIC", "t"),
+                ("PARTITION", "0"),
+                ("OFFSET", "0"),
                 ("TYPE", "e"),
                 ("SUBSCRIPTION", "s"),
                 ("CONNECTOR", "c"),

@@ -225,7 +225,8 @@ fn every_command_in_the_documents_is_one() {
     let mut found = 0;
     for page in pages.chain([format!("{root}/README.md").into()]) {
         let commands = commands_of(&std::fs::read_to_string(&page).unwrap());
-        let is_whole = |command: &&String| !["COMMAND", "…", "--help"].iter().any(|part| command.contains(part));
+        let is_whole =
+            |command: &&String| !["COMMAND", "OFFSET", "…", "--help"].iter().any(|part| command.contains(part));
         for command in commands.iter().filter(is_whole) {
             found += 1;
             if let Err(error) = CommandLine::try_parse_from(words(command)) {

@@ -29,7 +29,7 @@ async fn past_a_refused_row(on_error: &'static str) -> Result<Scene> {
         "topic.creation.small.retention.ms=123456789",
     ])?;
     let (status, log) = (scene.connector.ended().await?, scene.connector.log());
-    assert!(!status.success() && log.contains("on.error"), "{status}: {log}");
+    assert!(!status.success() && log.contains("outbox give-up"), "{status}: {log}");
     assert!(log.contains("the broker rejected the record"), "{log}");
     scene.events_arrive(1).await?;
     let described = pillion(&["topic", "describe", TOPIC, "-b", &scene.broker.address()]).await?;
@@ -98,7 +98,7 @@ async fn rows_that_their_topic_cannot_take_cost_no_session_and_a_raised_limit_ho
     insert(Some("key"), 3, 20_000).await?;
     scene.reader.expect(&rows(&client).await?, PATIENCE).await?;
     let log = scene.connector.log();
-    assert!(log.contains("has no key") && log.contains("which is 10000"), "{log}");
+    assert!(log.contains("has no key") && log.contains("max.message.bytes is 10000"), "{log}");
     assert_eq!(log.matches("replication started").count(), 1, "{log}");
     Ok(())
 }

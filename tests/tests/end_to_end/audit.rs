@@ -143,7 +143,7 @@ impl Outbox {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_and_repeated_events_are_found_and_only_the_missing_are_repaired() -> Result<()> {
-    let outbox = Outbox::new(&["on.error=dead-letter"]).await?;
+    let outbox = Outbox::new(&["on.error=dead-letter", "snapshot=never"]).await?;
     outbox.insert(1..=1, "order").await?;
     let mut connector = outbox.connect(&[]).await?;
     outbox.insert(2..=3, "order").await?;

@@ -122,7 +122,7 @@ async fn every_form_of_a_file_gives_the_same_settings_and_debeziums_defaults() {
 async fn keys_are_translated() {
     for (lines, key, value) in [
         ("snapshot.mode=NO_DATA", "snapshot", "never"),
-        ("slot.start.lsn=0/1", "snapshot", "never"),
+        ("slot.start.lsn=0/1 key.converter=StringConverter value.converter=StringConverter", "snapshot", "never"),
         ("database.sslmode=verify-full", "database.sslmode", "verify-full"),
         ("producer.override.bootstrap.servers=k:1 producer.override.linger.ms=5", "bootstrap.servers", "k:1"),
         ("producer.override.compression.type=lz4", "producer.compression.type", "lz4"),
@@ -333,7 +333,6 @@ async fn a_file_without_the_router_captures_tables() {
         ("slot.name", "debezium"),
         ("publication.name", "dbz_publication"),
         ("topic.prefix", "shop"),
-        ("resync.mode", "report"),
         ("schema.name.adjustment.mode", "none"),
         ("field.name.adjustment.mode", "none"),
     ];
@@ -528,7 +527,12 @@ async fn a_connector_continues_from_debeziums_slot_with_its_file() -> Result<()>
     config["producer.override.bootstrap.servers"] = json!(broker.address());
     let file = tempfile::NamedTempFile::with_suffix(".json")?;
     std::fs::write(file.path(), json!({"name": "shop", "config": config}).to_string())?;
-    let connector = Pillion::new("cdc --adopt-slot").set(["on.error=dead-letter", "ui.listen=127.0.0.1:0"]);
+    let connector = Pillion::new("cdc --adopt-slot").set([
+        "on.error=dead-letter",
+        "ui.listen=127.0.0.1:0",
+        "key.converter=plain",
+        "value.converter=plain",
+    ]);
     let mut connector = connector.args(["--postgres", &postgres.url(), "--config"]).arg(file.path()).spawn()?;
 
     let first_of = async |topic: &str| {

@@ -21,6 +21,10 @@ impl Scene {
         Self::on(Server::start().await?, settings).await
     }
 
+    pub(crate) async fn without_commit_times(settings: &str) -> Result<Self> {
+        Self::on(Server::start_with(&["track_commit_timestamp=off"]).await?, settings).await
+    }
+
     pub(crate) async fn on(postgres: Server, settings: &str) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let (broker, console) = (HeldPort::any()?, HeldPort::any()?);
@@ -81,7 +85,7 @@ async fn a_bad_row_is_reported_from_the_console_the_data_directory_or_the_slot()
         1
     );
     assert_eq!(scene.reports(&format!("doctor {BLIND}"), "blocked: row 1").await?, 1);
-    assert_eq!(scene.reports(&format!("status {BLIND}"), "on.error=dead-letter").await?, 0);
+    assert_eq!(scene.reports(&format!("status {BLIND}"), "outbox give-up").await?, 0);
     running.terminate().await?;
 
     scene.command("run").fail().await?;
@@ -138,8 +142,8 @@ async fn doctor_passes_before_the_first_start_and_tolerates_unrelated_variables(
 async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Result<()> {
     let scene = Scene::new("subscription.billing.topics = 'outbox.event.order'").await?;
     scene.command(&format!("security init secure --port {}", scene.broker.address().port())).succeed().await?;
-    let files = "--config pillion.toml --config secure/server.properties";
-    let mut running = scene.run(&format!("{files} --set on.error=dead-letter")).await?;
+    let files = "--config pillion.toml --config secure/server.properties --set on.error=dead-letter";
+    let mut running = scene.run(files).await?;
     Rows::of("Order Line").insert(&scene.client).await?;
     Rows::of("order").insert(&scene.client).await?;
     for (command, text) in [
@@ -162,7 +166,7 @@ async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_keeps_the_rows_that_a_dead_letter_or_another_connector_needs() -> Result<()> {
-    let scene = Scene::new("outbox.retention.ms = 1000\non.error = 'dead-letter'").await?;
+    let scene = Scene::without_commit_times("outbox.retention.ms = 1000\non.error = 'dead-letter'").await?;
     let mut running = scene.run("").await?;
     Rows::of("Order Line").key("bad").insert(&scene.client).await?;
     Rows::of("order").key("good").insert(&scene.client).await?;

@@ -9,10 +9,15 @@ use serde_json::json;
 use tokio_postgres::Client;
 
 use crate::diagnosis::Scene;
-use crate::gaps::{DROP_SLOT, UNATTENDED, published, rows, stopped, until_gap};
+use crate::gaps::{DROP_SLOT, UNATTENDED, publish_and_stop, published, rows, until_gap};
 
 /// The connector stays failed at a gap, and its broker keeps running.
 const ATTENDED: &str = "on.gap = 'stop'\non.error = 'dead-letter'";
+
+/// With commit times, a recovery would know the order.
+async fn stopped(settings: &str) -> Result<Scene> {
+    publish_and_stop(Scene::without_commit_times(settings).await?).await
+}
 
 /// Opens a transaction, which keeps the horizon before all later rows.
 async fn long_transaction(scene: &Scene) -> Result<Client> {
@@ -86,7 +91,7 @@ async fn an_overlap_is_not_reported_in_a_topic_that_has_lost_all_earlier_records
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overlap_is_not_reported_because_of_timestamps_that_are_not_commit_times() -> Result<()> {
     for setting in ["log.message.timestamp.type = 'LogAppendTime'", "table.field.event.timestamp = 'due_at'"] {
-        let scene = Scene::new(&format!("{UNATTENDED}\n{setting}")).await?;
+        let scene = Scene::without_commit_times(&format!("{UNATTENDED}\n{setting}")).await?;
         scene.run("--set table.field.event.timestamp=created_at").await?.terminate().await?;
         until_streaming(&scene.client, 0).await?;
         scene

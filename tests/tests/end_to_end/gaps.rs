@@ -43,7 +43,7 @@ pub(crate) async fn stopped(settings: &str) -> Result<Scene> {
     publish_and_stop(Scene::new(settings).await?).await
 }
 
-async fn publish_and_stop(scene: Scene) -> Result<Scene> {
+pub(crate) async fn publish_and_stop(scene: Scene) -> Result<Scene> {
     let mut running = scene.run("").await?;
     Rows::of("Bad Topic").insert(&scene.client).await?;
     rows(1..=1).insert(&scene.client).await?;

@@ -51,14 +51,20 @@ async fn verify_accepts_a_compacted_catalogue() -> Result<()> {
         (parent.path().join("data"), Vec::from_iter((0..50).map(|n| format!("{n}-{}", "x".repeat(200)))));
     let mut broker = Pillion::server("broker").data(&data).set(["log.cleaner.backoff.ms=100"]).start().await?;
     broker.cli("topic create").args(&topics).succeed().await?;
-    let is_compacted = || broker.log().lines().any(|line| line.contains("compacted") && line.contains("catalogue"));
-    for retention_ms in 1_000_000_000..1_000_001_000 {
-        if is_compacted() {
-            break;
-        }
-        broker.cli(&format!("topic alter --set retention.ms={retention_ms}")).args(&topics).succeed().await?;
+    let catalogue_bytes = || -> Result<u64> {
+        let files = std::fs::read_dir(data.join("__pillion_catalogue-0"))?;
+        Ok(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum())
+    };
+    let mut largest = 0;
+    while catalogue_bytes()? >= largest {
+        largest = catalogue_bytes()?;
+        ensure!(largest < 16 << 20, "the catalogue is not compacted");
+        broker
+            .cli(&format!("topic alter --set retention.ms={}", 1_000_000_000 + largest))
+            .args(&topics)
+            .succeed()
+            .await?;
     }
-    ensure!(is_compacted(), "{}", broker.log());
     broker.terminate().await?;
     Pillion::new("log verify").arg(&data).succeed().await.map(drop)
 }

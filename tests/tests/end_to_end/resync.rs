@@ -346,7 +346,9 @@ async fn no_key_is_deleted_if_a_row_may_only_look_deleted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_retention_has_removed_are_reported_and_unverifiable() -> Result<()> {
-    let setup = Setup::new(ITEMS, &["topic.creation.default.partitions=1"]).await?;
+    let setup =
+        Setup::new(ITEMS, &["topic.creation.default.partitions=1", "topic.creation.default.cleanup.policy=delete"])
+            .await?;
     let mut running = setup.start().await?;
     setup.broker.cli("topic records delete --before 2").arg(TOPIC).succeed().await?;
     assert_eq!(setup.command("cdc audit --json").json().await?[0]["unverifiable"], 2);

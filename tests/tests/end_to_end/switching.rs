@@ -14,6 +14,8 @@ const TABLE: &str =
     "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text DEFAULT 't',
     aggregateid text, payload text, at timestamp);";
 
+const PLAIN: [&str; 2] = ["key.converter=plain", "value.converter=plain"];
+
 fn event(payload: &str) -> String {
     format!("INSERT INTO outbox (payload) VALUES ('{payload}');")
 }
@@ -144,7 +146,7 @@ async fn a_slot_without_a_snapshot_is_created_only_at_the_first_start() -> Resul
     let broker = Pillion::server("broker").start().await?;
     let file = write(&files, "shop", &server, "snapshot.mode=no_data")?;
     let connector = || broker.cli("cdc --set ui.listen=none --config").arg(&file);
-    assert!(connector().arg("--adopt-slot").fail().await?.contains("cannot be taken over"));
+    assert!(connector().arg("--adopt-slot").set(PLAIN).fail().await?.contains("cannot be taken over"));
     let mut first = connector().spawn()?;
     until_streaming(&client, 1).await?;
     client.batch_execute(&event("new")).await?;
@@ -189,9 +191,9 @@ async fn a_takeover_needs_the_converters_and_reports_a_table_without_key_or_type
         .await?;
     client.batch_execute("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')").await?;
     let takeover = run(write(&files, "shop", &server, "")?).arg("--adopt-slot");
-    let refusal = takeover.fail().await?;
+    let refusal = takeover.clone().data(files.path().join("unused")).fail().await?;
     assert!(refusal.contains("not set: key.converter, value.converter"), "{refusal}");
-    let mut running = takeover.set(["key.converter=plain", "value.converter=plain"]).start().await?;
+    let mut running = takeover.set(PLAIN).start().await?;
     let native = || running.cli("cdc --auto-init --set ui.listen=none --postgres").arg(server.url());
     assert!(native().set(["table.field.event.type=type"]).fail().await?.contains("no column `type`"));
     client.batch_execute(&event("1")).await?;

@@ -139,7 +139,10 @@ async fn compaction_of_the_last_delivered_record_is_no_failure() -> Result<()> {
         running.terminate().await?;
         scene.database.batch_execute(statement).await?;
         let alter = scene.broker.cli("topic alter orders");
-        alter.set(["cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"]).succeed().await?;
+        alter
+            .set(["cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0", "max.compaction.lag.ms=1"])
+            .succeed()
+            .await?;
         scene.produce("b2").await?;
         wait_for("compaction", || async {
             scene.produce("c#1").await?;

@@ -18,7 +18,7 @@ fn set(key: &str, value: &str) -> Result<GroupConfig, GroupConfigError> {
 fn a_group_inherits_the_brokers_settings_and_overrides_them() {
     let config = GroupConfig::load([], &broker(&[("group.share.delivery.count.limit", "3")]));
     assert_eq!((config.share.delivery_limit, config.share.record_locks), (3, 2_000));
-    assert_eq!((config.share.offset_reset, config.consumer_session_timeout), (OffsetReset::Latest, None));
+    assert_eq!((config.share.offset_reset, config.consumer_session_timeout), (OffsetReset::Auto, None));
     assert_eq!(set("share.delivery.count.limit", " 07 ").unwrap().share.delivery_limit, 7);
     assert!(!set("share.renew.acknowledge.enable", "FALSE").unwrap().share.allows_renewal);
 }

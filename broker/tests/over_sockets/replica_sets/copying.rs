@@ -85,7 +85,7 @@ fn a_follower_that_missed_a_tombstone_copies_the_compacted_log_again() {
 
 #[test]
 fn a_follower_keeps_the_tombstone_that_a_group_has_not_read() {
-    let set = Set::formed(3, &[("log.cleaner.backoff.ms", "20")]);
+    let set = Set::formed(3, &[("log.cleaner.backoff.ms", "20"), ("log.retention.readers", "wait")]);
     let settings = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "14"),

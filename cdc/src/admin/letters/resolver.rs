@@ -23,7 +23,6 @@ use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
 use crate::setup::notes::RECEIPT_PREFIX;
 use crate::undone;
-use crate::undone::UndoneError;
 
 /// A crashed resolver delays readers of the states for about this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,8 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const CLEANUP_STATES_MIN: usize = 10_000;
 /// The most states in one transaction.
 const TRANSACTION_STATES_MAX: usize = 1000;
-const UNDONE_ADVICE: &str = "The database has lost its transaction, so dismiss the letter. `pillion dead-letter replay --force` \
-    sends it all the same";
+const UNDONE_ADVICE: &str = "The database has lost its transaction, so dismiss the letter. To send it all the same, \
+    replay it with --force";
 
 /// Changes to a letter before its replay.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -275,11 +274,12 @@ impl<'a> Resolver<'a> {
     async fn is_listed_as_undone(&mut self, record: &ConsumedRecord) -> Result<bool, LetterError> {
         let listed = match &mut self.undone {
             Some(listed) => listed,
-            unread => unread.insert(match undone::current_records(self.client).await {
-                // A recovery by this user could not have written the list either.
-                Err(UndoneError::Forbidden) => Vec::new(),
-                read => read.map_err(|error| LetterError::Cluster(error.to_string()))?,
-            }),
+            // The cluster would log a denied request.
+            unread if !access::is_visible(self.client, undone::TOPIC).await? => unread.insert(Vec::new()),
+            unread => {
+                let listed = undone::current_records(self.client).await;
+                unread.insert(listed.map_err(|error| LetterError::Cluster(error.to_string()))?)
+            }
         };
         Ok(listed.iter().any(|records| records.contains(record)))
     }

@@ -15,7 +15,7 @@ use crate::catalog::{TypeCatalog, TypeKind};
 use crate::router::value::{BinaryMode, bytea};
 
 pub(super) const UUID: &str = "io.debezium.data.Uuid";
-pub(crate) const JSON: &str = "io.debezium.data.Json";
+pub(super) const JSON: &str = "io.debezium.data.Json";
 
 /// The conversion of one type's text under the connector's modes.
 #[derive(Debug, Clone)]

@@ -20,7 +20,6 @@ use super::value::Value;
 use crate::catalog::{ColumnDetails, TypeCatalog, TypeKind};
 use crate::postgres::pgoutput::Column;
 use codec::Codec;
-pub(crate) use codec::JSON;
 pub(crate) use options::{SETTINGS, TypeOptions};
 
 /// A value that its column's schema cannot hold. The message never contains the value.
@@ -116,6 +115,11 @@ impl ColumnMapper {
             return Value::Null;
         }
         self.schema.default.clone().unwrap_or_else(|| self.codec.zero())
+    }
+
+    /// Whether the column has the type `json` or `jsonb`.
+    pub(crate) fn is_json(&self) -> bool {
+        self.schema.name.as_deref() == Some(codec::JSON) && !matches!(self.codec, Codec::Hstore { .. })
     }
 
     /// The stand-in for an unchanged TOAST value, made from `unavailable.value.placeholder`.

@@ -112,12 +112,12 @@ fn an_unchanged_toast_value_is_filled_or_named() {
 fn reselect_asks_only_for_values_that_are_published() {
     let new = row("1|~|~");
     let update = change(Rows::Update { old: None, new: &new });
-    let settings = "unavailable.value.mode=reselect column.mask.with.3.chars=public.customers.note";
+    let settings = "column.mask.with.3.chars=public.customers.note";
     let fixture = Fixture::new(settings, &table(CUSTOMERS));
     let reselect = fixture.layout.reselect(&update).unwrap();
     assert_eq!((reselect.columns, reselect.key), (vec![(1, "name")], vec![("id", &Bytes::from("1"))]));
     assert_eq!(fixture.layout.reselect(&change(Rows::Insert(&row("1|Anne|x")))), None);
-    assert_eq!(Fixture::new("", &table(CUSTOMERS)).layout.reselect(&update), None);
+    assert_eq!(Fixture::new("unavailable.value.mode=placeholder", &table(CUSTOMERS)).layout.reselect(&update), None);
 }
 
 #[test]

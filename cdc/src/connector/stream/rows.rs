@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::unpublishable::Remedy;
 use super::Via;
 use super::reader::Reader;
 use super::tables::{Table, TableState, Tables, shared_prefix, unknown_table};
 use super::writer::Writer;
 use crate::catalog::Membership;
+use crate::config::OnError;
 use crate::connector::added_tables;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;
@@ -149,14 +151,17 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         self.writer.renumber_refusal(&position);
         let poison = PoisonContent::Row { layout: &layout, row };
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
-            return self.poison(position, refusal.reason.into(), poison, Some(relation_id)).await;
+            return self.poison(position, refusal.reason.into(), poison, Remedy::Update(relation_id)).await;
         }
         if let Some((error, _)) = &unfit {
-            return self.poison(position, LayoutError::clone(error).into(), poison, None).await;
+            return self.poison(position, LayoutError::clone(error).into(), poison, Remedy::None).await;
         }
         if membership == Membership::Unknown {
             let reason = unknown_table(&position.table);
-            return self.poison(position, reason.into(), poison, None).await;
+            // Without its id, the error does not advise an update of the row.
+            let waits = matches!(self.via.connector.on_error, OnError::Wait | OnError::Stop);
+            let position = RowPosition { id: position.id.filter(|_| !waits), ..position };
+            return self.poison(position, reason.into(), poison, Remedy::Settings).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
         let mut context_error = None;
@@ -173,10 +178,17 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         }
         match routed {
             Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
-                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison, Some(relation_id))).await
+                Box::pin(self.publish_if_taken(
+                    event,
+                    position,
+                    commit_time_micros,
+                    poison,
+                    Remedy::Update(relation_id),
+                ))
+                .await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
-            Err(error) => self.poison(position, error.into(), poison, Some(relation_id)).await,
+            Err(error) => self.poison(position, error.into(), poison, Remedy::Update(relation_id)).await,
         }
     }
 
@@ -222,7 +234,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             if self.is_published(&position, || None)? {
                 return Ok(());
             }
-            return self.poison(position, RouteError::NotTransactional.into(), poison, None).await;
+            return self.poison(position, RouteError::NotTransactional.into(), poison, Remedy::None).await;
         }
         let (position, commit_time_micros) = self.reader.next_row(table)?;
         if self.is_published(&position, || None)? {
@@ -234,10 +246,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return Err(Ended::Fatal(shared_prefix(&self.via.connector.message_prefix, &slot)));
         }
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
-            return self.poison(position, refusal.reason.into(), poison, None).await;
+            return self.poison(position, refusal.reason.into(), poison, Remedy::None).await;
         }
         if let Some(bytes) = cut_from {
-            return self.poison(position, RouteError::TooLarge { bytes }.into(), poison, None).await;
+            return self.poison(position, RouteError::TooLarge { bytes }.into(), poison, Remedy::None).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
         let mut context_error = None;
@@ -246,10 +258,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         self.note_context(routed.as_ref().ok(), context_error, &position, time_ms);
         match routed {
             Ok(event) if may_be_refused(&event) || !self.writer.knows_topic(&event.topic) => {
-                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison, None)).await
+                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison, Remedy::None)).await
             }
             Ok(event) => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
-            Err(error) => self.poison(position, error.into(), poison, None).await,
+            Err(error) => self.poison(position, error.into(), poison, Remedy::None).await,
         }
     }
 
@@ -269,10 +281,10 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         position: RowPosition,
         commit_time_micros: i64,
         content: PoisonContent<'_>,
-        relation_id: Option<u32>,
+        remedy: Remedy,
     ) -> Result<(), Ended> {
         match self.writer.foreseen_refusal(&event, &position, commit_time_micros).await? {
-            Some(reason) => self.poison(position, reason, content, relation_id).await,
+            Some(reason) => self.poison(position, reason, content, remedy).await,
             None => self.writer.publish(event, position, commit_time_micros, self.reader.transaction()).await,
         }
     }

@@ -193,7 +193,7 @@ fn an_expansion_stops_at_the_limit() {
     ] {
         assert!(text.len() < 50_000, "{kind}");
         let error = within(100_000, &text, JsonNull::Ignore).expect_err(kind).to_string();
-        assert!(error.contains("more than 100000 bytes") && error.contains("max.row.bytes"), "{kind}: {error}");
+        assert!(error.contains("more than 100000 bytes") && error.contains("max.event.bytes"), "{kind}: {error}");
         within(1_000_000, &text, JsonNull::Ignore).expect(kind);
     }
 }

@@ -302,17 +302,7 @@ impl Monitor {
         if let Some(reason) = self.warning.of(retained_bytes, state.safe_wal_bytes) {
             tracing::warn!(slot, retained_bytes, "{reason}");
         }
-        let standbys = preflight::standby_names(client).await?;
-        let synchronous = preflight::Synchronous::of(&standbys, slot);
-        // A commit that waits for the connector itself would never become visible.
-        let has_standbys = !standbys.is_empty() && synchronous != Some(preflight::Synchronous::Named);
-        self.shared.has_synchronous_standbys.store(has_standbys, Ordering::Relaxed);
-        self.stream.withhold_flush(synchronous == Some(preflight::Synchronous::Wildcard));
-        if std::mem::replace(&mut *self.shared.synchronous.lock(), synchronous) != synchronous
-            && let Some(synchronous) = synchronous
-        {
-            tracing::warn!("{}", synchronous.warning());
-        }
+        self.check_standbys().await?;
         if let Some(tables) = &self.shared.tables {
             return tables.lock().await.check(&self.control, &self.connector).await;
         }
@@ -346,6 +336,22 @@ impl Monitor {
             }
             failure => failure.to_string(),
         }))
+    }
+
+    /// Follows `synchronous_standby_names`.
+    async fn check_standbys(&self) -> Result<(), ControlError> {
+        let standbys = preflight::standby_names(self.control.client()).await?;
+        let synchronous = preflight::Synchronous::of(&standbys, &self.connector.slot);
+        // A commit that waits for the connector itself would never become visible.
+        let has_standbys = !standbys.is_empty() && synchronous != Some(preflight::Synchronous::Named);
+        self.shared.has_synchronous_standbys.store(has_standbys, Ordering::Relaxed);
+        self.stream.withhold_flush(synchronous == Some(preflight::Synchronous::Wildcard));
+        if std::mem::replace(&mut *self.shared.synchronous.lock(), synchronous) != synchronous
+            && let Some(synchronous) = synchronous
+        {
+            tracing::warn!("{}", synchronous.warning());
+        }
+        Ok(())
     }
 
     /// Moves the slot, which the stream has just released, to a position that was committed. After a failure the next

@@ -168,6 +168,8 @@ impl Permissions {
             entries.push((topic.clone(), &[Read, Alter]));
             entries.push((named_after(topic, Topic, letters::state_topic), &[Read, Write, Create]));
             entries.push((named_after(topic, TransactionalId, letters::transactional_id), &[Write]));
+            // A replay checks that its event is not undone.
+            entries.push((AclResource::new(Topic, pillion_cdc::undone::TOPIC, AclPatternType::Literal), &[Read]));
         }
         if self.connector {
             ensure!(permission == AclPermission::Allow, "--connector cannot be denied; use --produce with its topics");

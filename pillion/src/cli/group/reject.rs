@@ -12,7 +12,7 @@ use crate::cli::report::Report;
 /// Give up a share group's job that keeps failing
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example:
+Examples:
   pillion group reject workers --topic jobs --partition 0 --offset 17
 
 The group never receives that record again. If the group has a dead-letter topic, the record

@@ -1,15 +1,15 @@
 //! `pillion outbox give-up`: lets a connector continue after a row that it cannot publish.
 
-use std::io::Write;
-
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::OnError;
 use pillion_cdc::admin::give_up::{give_up, has_row};
+use serde_json::json;
 
 use crate::cli::connectors::ConnectorsFlags;
 use crate::cli::dead_letter::held_bytes_max;
 use crate::cli::process::{self, Kind};
+use crate::cli::report::Report;
 
 /// Give up the event at which a connector waits, so that the later events continue
 #[derive(Debug, Args)]
@@ -22,6 +22,9 @@ event in its place instead, correct the row with UPDATE.")]
 pub(super) struct GiveUp {
     /// The event's id
     id: String,
+    /// Print JSON
+    #[arg(short = 'J', long)]
+    json: bool,
     #[command(flatten)]
     connectors: ConnectorsFlags,
 }
@@ -46,8 +49,10 @@ impl GiveUp {
             };
             eprintln!("waiting for the connector's next attempt, which can take half a minute");
             let place = give_up(config, &self.id, held_bytes_max()).await?;
-            writeln!(std::io::stdout(), "gave up the event; it is the dismissed dead letter {place}")?;
-            Ok(())
+            let mut report = Report::new(self.json);
+            let summary = format!("gave up the event; it is the dismissed dead letter {place}");
+            report.done(&summary, json!({ "id": self.id, "place": place }))?;
+            report.finish()
         })
     }
 }

@@ -63,7 +63,7 @@ async fn the_setup_repairs_a_running_project() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_hosted_service_the_owner_restores_its_dump_after_a_recovery_a_restore_and_a_replay() -> Result<()> {
-    let project = Project::hosted("").await?;
+    let project = Project::hosted(super::DEAD_LETTERS).await?;
     let orders = project.orders().await?;
     let recorder = "CREATE TABLE public.ddl (tag text); GRANT ALL ON public.ddl TO PUBLIC;
         CREATE FUNCTION record() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO public.ddl VALUES (tg_tag); END $$;

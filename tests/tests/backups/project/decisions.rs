@@ -50,7 +50,8 @@ async fn no_command_creates_a_first_slot_after_rows_without_a_decision() -> Resu
         INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'k', 'Placed', '1')";
     client.batch_execute(table).await?;
     let init = Pillion::new("outbox init --apply --postgres").arg(&url);
-    let run = Pillion::server("run --auto-init --set on.failure=stop --postgres").arg(&url);
+    let data = tempfile::tempdir()?;
+    let run = Pillion::server("run --auto-init --postgres").arg(&url).data(&data);
     for command in [&init, &run] {
         let refusal = command.fail().await?;
         assert!(refusal.contains("public.outbox already has events"), "{refusal}");
@@ -100,7 +101,7 @@ async fn a_restore_that_the_original_has_superseded_is_not_resumed() -> Result<(
     project.stop(running).await?;
 
     let refusal = project.command("run --data-dir moved").arg(RESUME).fail().await?;
-    assert!(refusal.contains("run `pillion restore` again") && !refusal.contains("adopt"), "{refusal}");
+    assert!(refusal.contains("again into an empty directory") && !refusal.contains("adopt"), "{refusal}");
     project.command("restore --data-dir newest").succeed().await?;
     let running = start(project.command("run --data-dir newest").arg(RESUME)).await?;
     project.send(6..=6).await?;

@@ -40,7 +40,7 @@ async fn every_copy_of_a_handled_event_expires_although_its_topic_stays_busy() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_expires_only_after_it_is_dismissed() -> Result<()> {
-    let project = Project::new(THREE_SLOTS, SHORT_RETENTIONS).await?;
+    let project = Project::new(THREE_SLOTS, &[super::DEAD_LETTERS, SHORT_RETENTIONS].join("\n")).await?;
     let running = start(project.command("run")).await?;
     project.send(1..=1).await?;
     project.execute(&format!("{INSERT} VALUES ('order line', 'k', 'Added', '\"{ADDRESS}\"')")).await?;

@@ -57,7 +57,7 @@ async fn twenty_subscriptions_receive_large_and_small_events_in_order_within_the
 
 /// Writes a row of 60 MB between two events while pillion is stopped, and requires a dead letter without the row's memory.
 async fn assert_oversized_row_is_not_read(settings: &str, loses_slots: bool) -> Result<()> {
-    let project = Project::new(TEN_SLOTS, &format!("{USUAL_BUDGET}\n{settings}")).await?;
+    let project = Project::new(TEN_SLOTS, &[super::DEAD_LETTERS, USUAL_BUDGET, settings].join("\n")).await?;
     let running = project.run_with_history().await?;
     let before = peak_bytes(&running)?;
     project.stop(running).await?;

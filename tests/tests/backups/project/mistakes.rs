@@ -81,14 +81,14 @@ async fn a_full_cluster_fails_the_connector_instead_of_skipping_events() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_dead_letter_of_a_large_event_names_the_limit_of_subscriptions_too() -> Result<()> {
-    let project = Project::new(TEN_SLOTS, "").await?;
+async fn the_dead_letter_of_a_large_event_names_the_setting_that_raises_all_limits() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, super::DEAD_LETTERS).await?;
     let running = project.run().await?;
     project.execute(&format!("{INSERT} VALUES ('order', 'k', 'Placed', to_jsonb(repeat('x', 2200000)))")).await?;
     project.send(1..=1).await?;
     project.until_received(&running, 1).await?;
     let letters = project.command("dead-letter list --json").succeed().await?;
-    assert!(letters.contains("max.message.bytes") && letters.contains("max.record.bytes"), "{letters:.2000}");
+    assert!(letters.contains("max.message.bytes") && letters.contains("max.event.bytes"), "{letters:.2000}");
     Ok(())
 }
 

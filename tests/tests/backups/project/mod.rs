@@ -45,6 +45,7 @@ const SERVICES: [&str; 2] = ["orders", "payments"];
 /// One slot for each service, and one spare.
 const THREE_SLOTS: &str = "max_replication_slots=3";
 const TEN_SLOTS: &str = "max_replication_slots=10";
+const DEAD_LETTERS: &str = "on.error = 'dead-letter'";
 const INSERT: &str = "INSERT INTO pillion.outbox (aggregatetype, aggregateid, type, payload)";
 
 struct Project {

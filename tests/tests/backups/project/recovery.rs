@@ -96,6 +96,11 @@ async fn recover_does_not_deny_the_gap_of_a_connector_that_has_failed_otherwise(
     let running = project.run_with_history().await?;
     let recover = project.command("recover --yes --connector orders");
     assert!(recover.succeed().await?.contains("no gap"));
+    project
+        .execute(
+            r#"ALTER TABLE pillion.outbox DROP CONSTRAINT "pillion: a topic takes up to 236 of a-z A-Z 0-9 . _ -""#,
+        )
+        .await?;
     project.execute(&format!("{} VALUES ('bad topic', 'k', 'Placed', '4')", super::INSERT)).await?;
     until_problems(&running, |list| list.contains("connector-failed")).await?;
     let report = recover.succeed().await?;

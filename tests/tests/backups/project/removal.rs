@@ -8,7 +8,7 @@ use crate::scene::{EVENTS, until};
 
 #[tokio::test]
 async fn a_service_is_removed_only_when_unused_and_confirmed_and_can_be_added_again() -> Result<()> {
-    let project = Project::new(TEN_SLOTS, "on.gap = 'stop'").await?;
+    let project = Project::new(TEN_SLOTS, "on.gap = 'stop'\non.error = 'dead-letter'").await?;
     let file = std::fs::read(project.path("pillion.toml"))?;
     let running = project.run_with_history().await?;
     project

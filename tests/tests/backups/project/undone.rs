@@ -115,7 +115,7 @@ async fn the_lost_commits_of_each_failover_are_skipped_without_a_person() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undone_event_returns_neither_as_a_dead_letter_nor_as_a_republished_copy() -> Result<()> {
-    let mut project = Project::new(TEN_SLOTS, "on.error = 'dead-letter'").await?;
+    let mut project = Project::new(TEN_SLOTS, super::DEAD_LETTERS).await?;
     let running = project.run_with_history().await?;
     let promoted = project.copy_server().await?;
     let lost = format!(
@@ -124,7 +124,7 @@ async fn an_undone_event_returns_neither_as_a_dead_letter_nor_as_a_republished_c
     );
     project.execute(&lost).await?;
     project.until_received(&running, 101).await?;
-    project.command("outbox republish --connector orders --id").arg(DERIVED_ID).succeed().await?;
+    project.command(&format!("outbox republish --connector orders --id {DERIVED_ID}")).succeed().await?;
     project.stop(running).await?;
     project.replace_server(promoted);
 

@@ -22,7 +22,7 @@ async fn an_added_outbox_is_a_critical_problem_only_if_rows_were_skipped() -> Re
         project.execute("CREATE TABLE pillion.second (LIKE pillion.outbox INCLUDING ALL)").await?;
         write_if("before the setup").await?;
         project.edit("machine.toml", "bytes = 0\n", &format!("bytes = 0\n{SECOND_OUTBOX}"))?;
-        project.setup().succeed().await?;
+        project.setup().arg("--accept=earlier-rows").succeed().await?;
         write_if("before the restart").await?;
         if time_of_row == "before the restart" {
             let is_reported = |list: &str| list.contains("skipped rows of table pillion.second");
@@ -56,7 +56,7 @@ async fn an_added_outbox_is_a_critical_problem_only_if_rows_were_skipped() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_does_not_pass_over_a_replayed_dead_letter() -> Result<()> {
-    let project = Project::new(TEN_SLOTS, "").await?;
+    let project = Project::new(TEN_SLOTS, super::DEAD_LETTERS).await?;
     let running = project.run_with_history().await?;
     project.execute(&format!("{INSERT} VALUES ('order line', 'k', 'Placed', '4')")).await?;
     until_problems(&running, |list| list.contains("dead-letters")).await?;

@@ -18,7 +18,9 @@ struct Week {
 
 #[tokio::test]
 async fn the_monitor_fails_exactly_when_events_are_stuck() -> Result<()> {
-    let project = Project::in_one_file("ui.stuck.time.ms = '2s'\ngroup.initial.rebalance.delay.ms = 0").await?;
+    let project =
+        Project::in_one_file("ui.stuck.time.ms = '2s'\ngroup.initial.rebalance.delay.ms = 0\non.error = 'dead-letter'")
+            .await?;
     let running = project.in_folder("relay", "run").start().await?;
     let mut week = Week { project, running };
     week.deliver(1).await?;
@@ -36,7 +38,7 @@ async fn the_monitor_fails_exactly_when_events_are_stuck() -> Result<()> {
 
 #[tokio::test]
 async fn a_replay_that_fails_again_does_not_reset_the_age_of_its_event() -> Result<()> {
-    let project = Project::in_one_file("ui.stuck.time.ms = '10s'").await?;
+    let project = Project::in_one_file("ui.stuck.time.ms = '10s'\non.error = 'dead-letter'").await?;
     let running = project.in_folder("relay", "run").start().await?;
     project.execute(&format!("{INSERT} VALUES ('no topic!', 'k', 'Placed', '1')")).await?;
     let first = until_problems(&running, |list| list.contains("the oldest has waited")).await?;

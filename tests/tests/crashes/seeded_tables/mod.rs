@@ -150,7 +150,12 @@ impl Run {
 
     fn command(&self, line: &str) -> Pillion {
         let tables = self.listed.keys().map(|table| format!("--table=public.{table}"));
-        Pillion::new(line).args(["--postgres", &self.server.url(), "--capture", "tables"]).args(tables)
+        // The oracle compares each record with its change, and a reselected value can be newer than that.
+        let exact_values = "unavailable.value.mode=placeholder";
+        Pillion::new(line)
+            .args(["--postgres", &self.server.url(), "--capture", "tables"])
+            .args(tables)
+            .set([exact_values])
     }
 
     async fn start(&mut self) -> Result<()> {

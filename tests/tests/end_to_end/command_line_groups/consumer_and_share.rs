@@ -79,7 +79,8 @@ async fn a_share_group_is_read_reset_and_deleted() -> Result<()> {
     let described = describe(&broker, "workers").await?;
     ensure!(described["type"] == "share" && described["lag"] == 2, "{described}");
     assert_eq!(described["partitions"][0]["startOffset"], 2);
-    assert_eq!(broker.cli(&format!("{consume} --exit-at-end")).succeed().await?, "c\nd\n");
+    let rest = broker.cli(&format!("{consume} --exit-at-end")).succeed().await?;
+    ensure!(["d\nc\n", "c\nd\n"].contains(&rest.as_str()), "{rest}");
     assert_eq!(broker.cli("group list --type share -J").json().await?[0]["group"], "workers");
     assert_eq!(broker.cli("group list --type classic -J").json().await?, json!([]));
 

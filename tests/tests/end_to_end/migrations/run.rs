@@ -141,6 +141,8 @@ impl<'a> Run<'a> {
             format!("slot.name={name}"),
             format!("topic.prefix={name}"),
             format!("topic.creation.default.partitions={PARTITIONS}"),
+            // The last step lets records expire.
+            "topic.creation.default.cleanup.policy=delete".to_owned(),
             format!("incremental.snapshot.chunk.size={}", setup.chunk_rows),
         ]);
         let command = command.set(match setup.format {

@@ -15,7 +15,8 @@ async fn left_by_debezium(version: u32) -> Result<(Server, String)> {
         client.execute("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", &[&slot]).await?;
     }
     client.batch_execute(&(event("1") + "INSERT INTO products VALUES (1)")).await?;
-    Ok((server, format!("slot.start.lsn={offset}")))
+    let converter = "org.apache.kafka.connect.storage.StringConverter";
+    Ok((server, format!("slot.start.lsn={offset} key.converter={converter} value.converter={converter}")))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +66,7 @@ async fn a_slot_that_precedes_both_the_outbox_and_its_publication_works_on_postg
     client.batch_execute("CREATE TABLE migrations AS SELECT 1").await?;
     client.batch_execute(&format!("{TABLE} CREATE PUBLICATION dbz_publication FOR TABLE outbox")).await?;
     client.batch_execute(&event("1")).await?;
-    let mut running = run(write(&files, "shop", &server, "")?).arg("--adopt-slot").start().await?;
+    let mut running = run(write(&files, "shop", &server, "")?).arg("--adopt-slot").set(super::PLAIN).start().await?;
     assert_eq!(values(&running, 1).await?, ["1"]);
     running.terminate().await
 }

@@ -41,7 +41,11 @@ impl Harness {
     /// A share partition that starts at offset 0.
     pub(super) fn new(settings: &[(&str, &str)], memory: CoordinatorMemory) -> Self {
         let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let config = Arc::new(GroupConfig::load(settings, &BrokerConfig::new("data", "127.0.0.1:0")));
+        // These are Kafka's rules, unless a test sets others.
+        let mut broker = BrokerConfig::new("data", "127.0.0.1:0");
+        broker.set("group.share.redelivery.backoff.ms", "0").unwrap();
+        broker.set("group.share.delivery.count.limit", "5").unwrap();
+        let config = Arc::new(GroupConfig::load(settings, &broker));
         let limits = Arc::new(ShareLimits {
             config_of: Box::new(move |_| Arc::clone(&config)),
             updates_per_snapshot: 7,

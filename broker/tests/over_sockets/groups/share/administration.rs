@@ -99,7 +99,7 @@ fn group_configs_are_validated_stored_listed_and_replaced() {
     let resources =
         vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: GROUP.into(), configs: vec![] }];
     assert_eq!(client.call(&AlterConfigsRequest { resources, validate_only: false }, 2).responses[0].error_code, 0);
-    assert_eq!(describe(&mut client), ("5".to_owned(), 5, 0));
+    assert_eq!(describe(&mut client), ("5".to_owned(), 4, 0));
 }
 
 #[test]

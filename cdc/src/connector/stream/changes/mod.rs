@@ -303,12 +303,7 @@ impl<'a> ChangeHandler<'a> {
                 if is_sent {
                     self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
                     outcome = self.emitter.change(target, (&mut change, partitions), &mut output).await;
-                    if self.emitter.take_lacks_values() {
-                        self.snapshots.update(|snapshotter| snapshotter.mark_stale(oid, Cause::Gap));
-                    }
-                    if self.emitter.take_skipped() {
-                        self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
-                    }
+                    report_omissions(&mut self.emitter, &mut self.snapshots, oid);
                 }
             }
             Some(Resolved::NotCaptured) | None => {
@@ -420,4 +415,14 @@ impl<'a> ChangeHandler<'a> {
 
 fn now_micros() -> i64 {
     UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64)
+}
+
+/// Tells the snapshots if the latest change of the table `oid` was not published whole.
+fn report_omissions(emitter: &mut Emitter<'_>, snapshots: &mut Snapshots, oid: u32) {
+    if emitter.take_lacks_values() {
+        snapshots.update(|snapshotter| snapshotter.mark_stale(oid, Cause::Gap));
+    }
+    if emitter.take_skipped() {
+        snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
+    }
 }

@@ -31,6 +31,16 @@ const READ_TIMEOUT_IN_TRANSACTION: Duration = Duration::from_secs(2);
 
 pub(super) type Reason = Box<dyn Error + Send + Sync>;
 
+/// The change that could make a row publishable.
+#[derive(Clone, Copy)]
+pub(super) enum Remedy {
+    /// An update of the row, which is in the relation with this id.
+    Update(u32),
+    /// A change of the connector's settings.
+    Settings,
+    None,
+}
+
 /// The outcome of reading a row again.
 enum Correction {
     Published,
@@ -42,21 +52,20 @@ enum Correction {
 }
 
 impl<S: ReplicationSession, P: Publisher> RowHandler<'_, '_, S, P> {
-    /// Handles a row of which no record can be made, or whose record the cluster refuses. `relation_id` is its table, unless
-    /// a change of the row cannot help.
+    /// Handles a row of which no record can be made, or whose record the cluster refuses.
     pub(super) async fn poison(
         &mut self,
         position: RowPosition,
         reason: Reason,
         content: PoisonContent<'_>,
-        relation_id: Option<u32>,
+        remedy: Remedy,
     ) -> Result<(), Ended> {
         let on_error = self.via.connector.on_error;
         let is_final = self.writer.refusal(&position).is_some_and(|refusal| refusal.is_final);
         let correction = match on_error {
             // The record that was sent in its place has been refused too.
             OnError::Wait | OnError::Stop | OnError::DeadLetter if is_final => Correction::Pending(reason),
-            OnError::Wait | OnError::Stop => Box::pin(self.correct(&position, reason, &content, relation_id)).await?,
+            OnError::Wait | OnError::Stop => Box::pin(self.correct(&position, reason, &content, remedy)).await?,
             OnError::Skip | OnError::DeadLetter => Correction::Impossible(reason),
         };
         match correction {
@@ -84,11 +93,13 @@ impl<S: ReplicationSession, P: Publisher> RowHandler<'_, '_, S, P> {
         position: &RowPosition,
         reason: Reason,
         content: &PoisonContent<'_>,
-        relation_id: Option<u32>,
+        remedy: Remedy,
     ) -> Result<Correction, Ended> {
         let id = position.id.as_deref().and_then(|id| str::from_utf8(id).ok());
-        let Some((relation_id, id)) = relation_id.zip(id).filter(|_| !reason.is::<NoRoom>()) else {
-            return Ok(Correction::Impossible(reason));
+        let (relation_id, id) = match (remedy, id) {
+            (Remedy::Update(relation_id), Some(id)) if !reason.is::<NoRoom>() => (relation_id, id),
+            (Remedy::Settings, _) => return Ok(Correction::Pending(reason)),
+            _ => return Ok(Correction::Impossible(reason)),
         };
         let key = RowKey { relation_id, transaction_id: self.reader.transaction_id(), id };
         let timeout = if self.writer.has_uncommitted() { READ_TIMEOUT_IN_TRANSACTION } else { READ_TIMEOUT };

@@ -11,7 +11,7 @@ async fn describe(client: &Client, columns: &str) -> Result<Chronology> {
 
 #[tokio::test]
 async fn a_row_is_old_only_if_both_its_event_and_its_insertion_are() -> Result<()> {
-    let server = Server::start().await?;
+    let server = Server::start_with(&["track_commit_timestamp=off"]).await?;
     let client = Client::new(server.connect().await?);
     let both = "occurred_at timestamptz, created_at timestamptz";
     let added = "created_at timestamp, inserted_at timestamptz default clock_timestamp()";
