@@ -265,6 +265,7 @@ class Postgres:
             "unix_socket_directories=",
             "-c",
             "wal_level=logical",
+            "-c",
             "track_commit_timestamp=on",
         ]
         command += [f"--{setting}" for setting in settings]

@@ -122,7 +122,7 @@ async fn a_position_chooses_rows_by_their_commits_and_in_their_order() -> Result
 
 #[tokio::test]
 async fn a_row_no_record_can_be_made_of_stops_or_is_left_out_as_configured() -> Result<()> {
-    let server = Server::start().await?;
+    let server = Server::start_with(&["track_commit_timestamp=off"]).await?;
     let client = server.connect().await?;
     let mut config = config(&server);
     crate::set_up(&config, &Setup::default()).await?;

@@ -1,5 +1,6 @@
 //! `pillion log verify` on incomplete and damaged copies.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -51,19 +52,14 @@ async fn verify_accepts_a_compacted_catalogue() -> Result<()> {
         (parent.path().join("data"), Vec::from_iter((0..50).map(|n| format!("{n}-{}", "x".repeat(200)))));
     let mut broker = Pillion::server("broker").data(&data).set(["log.cleaner.backoff.ms=100"]).start().await?;
     broker.cli("topic create").args(&topics).succeed().await?;
-    let catalogue_bytes = || -> Result<u64> {
-        let files = std::fs::read_dir(data.join("__pillion_catalogue-0"))?;
-        Ok(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.len()).sum())
-    };
-    let mut largest = 0;
-    while catalogue_bytes()? >= largest {
-        largest = catalogue_bytes()?;
-        ensure!(largest < 16 << 20, "the catalogue is not compacted");
-        broker
-            .cli(&format!("topic alter --set retention.ms={}", 1_000_000_000 + largest))
-            .args(&topics)
-            .succeed()
-            .await?;
+    // Compaction replaces the file.
+    let first_segment =
+        || std::fs::metadata(data.join("__pillion_catalogue-0/00000000000000000000.log")).map(|it| it.ino());
+    let (original, mut retention_ms) = (first_segment()?, 1_000_000_000);
+    while first_segment().is_ok_and(|segment| segment == original) {
+        retention_ms += 1;
+        ensure!(retention_ms < 1_000_000_500, "the catalogue is not compacted");
+        broker.cli(&format!("topic alter --set retention.ms={retention_ms}")).args(&topics).succeed().await?;
     }
     broker.terminate().await?;
     Pillion::new("log verify").arg(&data).succeed().await.map(drop)

@@ -157,11 +157,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return self.poison(position, LayoutError::clone(error).into(), poison, Remedy::None).await;
         }
         if membership == Membership::Unknown {
-            let reason = unknown_table(&position.table);
-            // Without its id, the error does not advise an update of the row.
-            let waits = matches!(self.via.connector.on_error, OnError::Wait | OnError::Stop);
-            let position = RowPosition { id: position.id.filter(|_| !waits), ..position };
-            return self.poison(position, reason.into(), poison, Remedy::Settings).await;
+            return self.row_of_unknown_table(position, poison).await;
         }
         let time_ms = commit_time_micros.div_euclid(1000);
         let mut context_error = None;
@@ -207,6 +203,15 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         if let Some(error) = error {
             status.add_unreadable_context(position, error);
         }
+    }
+
+    /// Handles a row whose table may have been the outbox.
+    async fn row_of_unknown_table(&mut self, position: RowPosition, content: PoisonContent<'_>) -> Result<(), Ended> {
+        let reason = unknown_table(&position.table);
+        // Without its id, the error does not advise an update of the row.
+        let waits = matches!(self.via.connector.on_error, OnError::Wait | OnError::Stop);
+        let position = RowPosition { id: position.id.filter(|_| !waits), ..position };
+        self.poison(position, reason.into(), content, Remedy::Settings).await
     }
 
     /// A row of a table that does not fit the options.

@@ -88,7 +88,8 @@ async fn a_poller_does_not_read_an_oversized_row() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_does_not_read_an_oversized_row() -> Result<()> {
     let peak_of_snapshot = async |has_oversized_row: bool| {
-        let project = Project::new(TEN_SLOTS, &format!("{USUAL_BUDGET}\nsnapshot = 'initial'")).await?;
+        let project =
+            Project::new(TEN_SLOTS, &format!("{USUAL_BUDGET}\nsnapshot = 'initial'\n{}", super::DEAD_LETTERS)).await?;
         project.execute(&format!("{INSERT} {OVERSIZED_ROW} WHERE {has_oversized_row}")).await?;
         project.send(1..=1).await?;
         let running = project.run().await?;

@@ -1,6 +1,7 @@
 //! Pillion takes over slots in which changes wait, or which another client still reads.
 
 use pillion_test_kit::{Program, tool};
+use tempfile::TempDir;
 
 use super::*;
 
@@ -15,8 +16,7 @@ async fn left_by_debezium(version: u32) -> Result<(Server, String)> {
         client.execute("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", &[&slot]).await?;
     }
     client.batch_execute(&(event("1") + "INSERT INTO products VALUES (1)")).await?;
-    let converter = "org.apache.kafka.connect.storage.StringConverter";
-    Ok((server, format!("slot.start.lsn={offset} key.converter={converter} value.converter={converter}")))
+    Ok((server, format!("slot.start.lsn={offset}")))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,7 +26,7 @@ async fn a_younger_publication_is_refused_and_the_shared_one_delivers_the_waitin
         let (server, offset) = left_by_debezium(version).await?;
         let client = server.connect().await?;
         let renamed = format!("{offset} publication.name=younger");
-        let outbox = write(&files, "orders", &server, &renamed)?;
+        let outbox = write_outbox(&files, "orders", &server, &renamed)?;
         let products = write_products(&files, &server, &renamed)?;
         for (command, file) in
             [("outbox init", &outbox), ("setup", &outbox), ("cdc init", &products), ("setup", &products)]
@@ -47,7 +47,7 @@ async fn a_younger_publication_is_refused_and_the_shared_one_delivers_the_waitin
         wait_for("both connectors to fail", have_both_failed).await.with_context(|| running.log())?;
         running.terminate().await?;
 
-        write(&files, "orders", &server, &offset)?;
+        write_outbox(&files, "orders", &server, &offset)?;
         write_products(&files, &server, &offset)?;
         running.restart().await?;
         assert_eq!(values(&running, 1).await?, ["1"]);
@@ -66,7 +66,7 @@ async fn a_slot_that_precedes_both_the_outbox_and_its_publication_works_on_postg
     client.batch_execute("CREATE TABLE migrations AS SELECT 1").await?;
     client.batch_execute(&format!("{TABLE} CREATE PUBLICATION dbz_publication FOR TABLE outbox")).await?;
     client.batch_execute(&event("1")).await?;
-    let mut running = run(write(&files, "shop", &server, "")?).arg("--adopt-slot").set(super::PLAIN).start().await?;
+    let mut running = run(write_outbox(&files, "shop", &server, "")?).arg("--adopt-slot").start().await?;
     assert_eq!(values(&running, 1).await?, ["1"]);
     running.terminate().await
 }
@@ -80,7 +80,7 @@ async fn another_program_on_the_slot_is_critical_and_so_are_the_changes_that_it_
     command.args(["--option=proto_version=1", "--option=publication_names=dbz_publication"]);
     let mut other = Program::start_silent("pg_recvlogical", command)?;
     until_streaming(&server.connect().await?, 1).await?;
-    let file = write(&files, "shop", &server, &offset)?;
+    let file = write_outbox(&files, "shop", &server, &offset)?;
     let mut running = run(&file).start().await?;
     until_reported(&running, "slot-taken").await?;
     assert_eq!(running.get("/problemz").await?.status, 503);
@@ -100,7 +100,7 @@ async fn a_standby_reports_a_pillion_on_its_slot_only_if_that_publishes_elsewher
     let server = Server::start().await?;
     let client = server.connect().await?;
     client.batch_execute(&(TABLE.to_owned() + &event("1"))).await?;
-    let file = write(&files, "shop", &server, "")?;
+    let file = write_outbox(&files, "shop", &server, "")?;
     let working = run(&file).start().await?;
     values(&working, 1).await?;
     let standby = run(&file).set([format!("bootstrap.servers={}", working.address())]).start().await?;
@@ -123,7 +123,7 @@ async fn a_takeover_adds_no_table_to_the_wrong_publication() -> Result<()> {
     client.batch_execute("CREATE PUBLICATION wrong").await?;
     let broker = Pillion::server("broker").start().await?;
     let lines = "publication.name=wrong publication.autocreate.mode=filtered";
-    for file in [write(&files, "orders", &server, lines)?, write_products(&files, &server, lines)?] {
+    for file in [write_outbox(&files, "orders", &server, lines)?, write_products(&files, &server, lines)?] {
         let (_, report, _) = broker.cli("doctor --set ui.listen=none --config").arg(&file).output().await?;
         assert!(report.contains("the tables are in dbz_publication") && !report.contains("ADD TABLE"), "{report}");
         let refusal = broker.cli("cdc --set ui.listen=none --config").arg(file).set([&offset]).fail().await?;
@@ -146,4 +146,10 @@ async fn a_table_connector_with_a_slot_adds_no_table_that_only_a_pattern_selects
     read(&running, "shop.public.products", 1).await?;
     assert_eq!(client.query("SELECT FROM pg_publication_rel", &[]).await?.len(), 1);
     running.terminate().await
+}
+
+/// Writes the file of an outbox connector that names its converters, as a takeover requires.
+fn write_outbox(files: &TempDir, name: &str, server: &Server, lines: &str) -> Result<String> {
+    let converter = "org.apache.kafka.connect.storage.StringConverter";
+    super::write(files, name, server, &format!("key.converter={converter} value.converter={converter} {lines}"))
 }
