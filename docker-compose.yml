@@ -120,7 +120,6 @@ x-member-environment: &member-environment
   PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox
   # deploy/compose/pillion.toml explains these.
   PILLION_AUTO_INIT: "true"
-  PILLION_ON_ERROR: dead-letter
   PILLION_OUTBOX_RETENTION_MS: 7d
 
 x-member: &member

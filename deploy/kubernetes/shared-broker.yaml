@@ -262,7 +262,6 @@ spec:
           env:
             - { name: PILLION_AUTO_INIT, value: "true" }
             - { name: PILLION_SLOT_NAME, value: "order" }
-            - { name: PILLION_ON_ERROR, value: "dead-letter" }
             # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }
@@ -368,7 +367,6 @@ spec:
           env:
             - { name: PILLION_AUTO_INIT, value: "true" }
             - { name: PILLION_SLOT_NAME, value: "payment" }
-            - { name: PILLION_ON_ERROR, value: "dead-letter" }
             # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             - { name: PILLION_UI_METRICS_LISTEN, value: "0.0.0.0:9181" }

@@ -81,8 +81,6 @@ spec:
               value: 'org.apache.kafka.common.security.plain.PlainLoginModule required user_order="$(ORDER_PASSWORD)";'
             # Creates the table, publication and slot. If the role lacks the privileges, run `pillion outbox init` once.
             - { name: PILLION_AUTO_INIT, value: "true" }
-            # A row that cannot be published goes to the topic outbox.dead-letter, and the later rows continue.
-            - { name: PILLION_ON_ERROR, value: "dead-letter" }
             # Published rows are deleted after a week.
             - { name: PILLION_OUTBOX_RETENTION_MS, value: "7d" }
             # Probes and Prometheus reach only health and metrics, by the pod's IP address. The web console shows records,

@@ -65,12 +65,12 @@ check_command pillion 'outbox audit' inventory
 check_command pillion 'backup now' '[Bb]ackup'
 
 step "place orders after a bad outbox row"
-# No topic can have this row's name. The sagas that follow use the same connector.
+# No topic can have this row's name. The sagas that follow use the same connector, which waits until the row is given up.
+bad_row=00000000-0000-4000-8000-000000000001
 compose exec -T order-db psql -U shop order -c "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-    VALUES (gen_random_uuid(), 'order line', '1', 'Added', '{}')"
+    VALUES ('$bad_row', 'order line', '1', 'Added', '{}')"
+pillion_in pillion outbox give-up "$bad_row"
 compose run --rm orders
-pillion_in pillion consume outbox.dead-letter --read-committed --exit-at-end |
-    grep 'order line' || fail "the bad row is not a dead letter"
 
 step "follow sagas and their traces"
 python3 tests/compose/saga.py

@@ -30,8 +30,7 @@ test('a saga runs to its end without sleeping', async (t) => {
   await shop.waitUntilHandled();
   assert.deepEqual(handled, ['TimedOut 1', 'Cancelled 1', 'Refunded 1']);
 
-  await emit(pool, 'order', '3', 'Cancelled', 'x'.repeat(2_000_000), of('orders'));
-  await assert.rejects(shop.waitUntilHandled(), /dead letters: 1/);
+  await assert.rejects(emit(pool, 'order', '3', 'Cancelled', 'x'.repeat(2_000_000), of('orders')), /max\.event\.bytes/);
   await shop.waitUntilHandled();
   await assert.rejects(shop.waitUntilHandled('shipping'), /unknown service; the project has orders, payments/);
   assert.throws(() => shop.url('shipping'), /only orders, payments/);
