@@ -2,7 +2,7 @@
 //!
 //! A *permanent* reader has the group setting `retained.topics.pattern`. A subscription sets it itself, and the console sets
 //! it for the group of a long-running service. Such a group holds the matching topics until it is deleted. Any other group
-//! holds the topics of its members or of its offsets, until those offsets expire or the disk gets low.
+//! holds the topics of its members and of its offsets, until those offsets expire or the disk gets low.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -18,6 +18,7 @@ use crate::coordinator::groups::description::GroupType;
 use crate::metadata::catalogue::GroupConfigChangeError;
 use crate::partition::Partition;
 use crate::partition::scan::has_records;
+use crate::storage::losses::SUBSCRIPTION;
 
 /// A group, with its positions in the topics that it reads.
 pub(crate) struct Reader {
@@ -51,8 +52,10 @@ impl Reader {
         let is_retained = self.retained.as_ref().map(|pattern| pattern.is_match(topic));
         let reads_topic = match (is_subscribed, is_retained) {
             (Some(true), _) | (_, Some(true)) => true,
-            (None, None) => offsets.is_some(),
-            _ => false,
+            // A subscription's pattern names all of its topics.
+            (_, Some(false)) if self.group.starts_with(SUBSCRIPTION) => false,
+            // The member that reads this topic may have stopped before the others.
+            _ => offsets.is_some(),
         };
         if !reads_topic || topic.starts_with("__") {
             return None;
@@ -157,16 +160,20 @@ mod tests {
     }
 
     #[test]
-    fn members_need_only_the_topics_that_they_subscribe_to() {
+    fn members_also_need_the_topics_that_they_subscribe_to() {
         let running = Reader { has_members: true, subscribed: Some(["refunds".to_owned()].into()), ..stopped() };
-        assert_eq!(positions(&running), [None, None, Some(0)]);
+        assert_eq!(positions(&running), [Some(7), Some(0), Some(0)]);
         assert_eq!(positions(&Reader { offsets: BTreeMap::new(), ..running }), [None; 3]);
     }
 
     #[test]
     fn a_permanent_reader_needs_the_matching_topics_but_no_internal_one() {
-        let permanent =
-            |pattern| Reader { retained: regex_lite::Regex::new(pattern).ok(), reads_whole_topics: false, ..stopped() };
+        let permanent = |pattern| Reader {
+            group: format!("{SUBSCRIPTION}billing").into(),
+            retained: regex_lite::Regex::new(pattern).ok(),
+            reads_whole_topics: false,
+            ..stopped()
+        };
         assert_eq!(positions(&permanent("^refunds$")), [None, None, Some(0)]);
         assert_eq!(positions(&permanent(".*")), [Some(7), Some(0), Some(0)]);
         assert_eq!(permanent(".*").position("__consumer_offsets", 0), None);

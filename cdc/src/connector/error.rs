@@ -46,7 +46,7 @@ pub enum ConnectorError {
     #[error(
         "{position} cannot be published: {}. {}",
         pillion_trace_context::causes::text(.reason.as_ref()),
-        advice(.position)
+        advice(.position, .reason.is::<ReadFromTable>())
     )]
     Row {
         /// Which.
@@ -106,7 +106,12 @@ impl ConnectorError {
     }
 }
 
-fn advice(position: &RowPosition) -> String {
+/// The reason for a row of a snapshot or a poll. An update would take such a row out of its place.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub(super) struct ReadFromTable(pub(super) String);
+
+fn advice(position: &RowPosition, is_read_from_table: bool) -> String {
     const SETTINGS: &str = "Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic";
     if position.is_snapshot_row() {
         return format!("{SETTINGS}. You can also correct the row, because the snapshot reads it again");
@@ -115,6 +120,12 @@ fn advice(position: &RowPosition) -> String {
     let is_plain =
         |id: &&str| id.len() <= 100 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte));
     let id = str::from_utf8(id).ok().filter(is_plain).unwrap_or("ID");
+    if is_read_from_table {
+        return format!(
+            "Later events wait for it. Do not update the row, because a snapshot or a poll would lose its place. Change the \
+             setting that rejects it, or run `pillion outbox give-up {id}`, and then replay its dead letter with a correction"
+        );
+    }
     format!("Later events wait for it. Correct the row with UPDATE, or run `pillion outbox give-up {id}`")
 }
 

@@ -43,8 +43,10 @@ pub(super) struct Retaining {
 }
 
 impl Retaining {
-    fn find(watched: &Watched, broker: &BrokerObserver) -> Option<Self> {
-        let group = broker.retaining_groups().into_iter().next()?;
+    /// Ignores a reader whose records are only a small part of the missing space.
+    fn find(watched: &Watched, broker: &BrokerObserver, disk: &DiskSnapshot) -> Option<Self> {
+        let missing_bytes = disk.free_bytes_min.saturating_mul(2).saturating_sub(disk.free_bytes);
+        let group = broker.retaining_groups().into_iter().next().filter(|group| group.bytes >= missing_bytes / 10)?;
         let is_running_subscription = watched.subscriptions().iter().any(|subscription| {
             let state = subscription.status.snapshot().state;
             subscription.config.group() == *group.name && matches!(state, Delivering | Full | Degraded)
@@ -90,7 +92,7 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
             .disk
             .as_ref()
             .filter(|disk| is_running_low(disk))
-            .and_then(|_| Retaining::find(watched, &broker)),
+            .and_then(|disk| Retaining::find(watched, &broker, disk)),
         disk: totals.disk,
         offline_partitions: totals.offline_partition_count,
         damaged_partitions: broker.damaged_logs().unwrap_or(0),

@@ -11,7 +11,7 @@ use super::problem::{Problem, Subject, age, time_since};
 use crate::watched::Watched;
 
 /// The problem of a connector with these letters, or with this reason why they cannot be counted.
-pub fn of_letters(
+fn of_letters(
     connector: &str,
     counted: &Result<Count, String>,
     stuck_time: Option<Duration>,
@@ -32,20 +32,30 @@ pub fn of_letters(
     Some(DEAD_LETTERS_OPEN.of(&subject, detail).filled("POSITION", &position(oldest)).critical_if(is_stuck))
 }
 
-/// The age at which a connector's open letter is critical. Unless the settings ask for dead letters, each one is an event
-/// that later ones have overtaken against the user's expectation.
-pub fn critical_age(config: &ConnectorConfig, stuck_time: Option<Duration>) -> Option<Duration> {
-    if config.on_error == OnError::Wait { Some(Duration::ZERO) } else { stuck_time }
+/// As [`of_letters`], by a connector's settings. Unless those ask for dead letters, each one is critical at once, because
+/// later events have overtaken it against the user's expectation.
+pub fn of_connectors_letters(
+    (name, config): (&str, &ConnectorConfig),
+    counted: &Result<Count, String>,
+    stuck_time: Option<Duration>,
+    now_ms: i64,
+) -> Option<Problem> {
+    let stuck_time = if config.on_error == OnError::Wait { Some(Duration::ZERO) } else { stuck_time };
+    let problem = of_letters(name, counted, stuck_time, now_ms)?;
+    let Some(count) = counted.as_ref().ok().filter(|_| config.capture.is_enabled()) else { return Some(problem) };
+    let fix = "Run `pillion dead-letter list` to see the causes. Remove them, publish the rows again with `pillion cdc snapshot \
+               TABLE`, and dismiss each letter, as with `pillion dead-letter dismiss POSITION`.";
+    Some(problem.with_fix(fix).filled("POSITION", &position(count.oldest_open)))
 }
 
 pub(super) fn check(watched: &Watched, now_ms: i64) -> Vec<Problem> {
     let (mut problems, mut unclaimed) = (Vec::new(), BTreeMap::new());
     for connector in watched.connectors() {
         let Some(counted) = watched.letters(&connector.name) else { continue };
-        problems.extend(of_letters(
-            &connector.name,
+        problems.extend(of_connectors_letters(
+            (&connector.name, &connector.config),
             &counted,
-            critical_age(&connector.config, watched.stuck_time()),
+            watched.stuck_time(),
             now_ms,
         ));
         // On another process's cluster, they are normally the letters of other services.

@@ -32,7 +32,7 @@ use pillion_trace_context::clock::now_ms;
 pub use self::groups::SUBSCRIPTION_PREFIX;
 pub use backups::{is_backup_overdue, of_empty_directory};
 pub use database::DatabaseUsers;
-pub use letters::{critical_age, of_letters};
+pub use letters::of_connectors_letters;
 pub use losses::of_loss;
 pub use problem::{Problem, Severity, Subject};
 

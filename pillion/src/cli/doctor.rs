@@ -11,7 +11,7 @@ use pillion_cdc::schedule::inspect_schedule;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{PostgresUrl, ReplicaSetTable, TableName, preflight};
 use pillion_console::TraceAdvice;
-use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, critical_age, of_letters};
+use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_connectors_letters};
 use serde_json::{Value, json};
 
 use super::connectors::{Chosen, ConnectorsFlags};
@@ -190,7 +190,7 @@ async fn of_connector(
         lines.extend(of_login(&config.postgres, &config.tables).await);
     }
     if failed.is_empty()
-        && let Some(problem) = of_letters(name, &letters::count(config, &[]).await.map_err(|error| error.to_string()), critical_age(config, None), 0)
+        && let Some(problem) = of_connectors_letters((name, config), &letters::count(config, &[]).await.map_err(|error| error.to_string()), None, 0)
         // Only the process knows the time after which a letter is critical.
         && !lines.iter().any(|line| line.has_code_of(&problem) && line.verdict == Verdict::Failed)
     {

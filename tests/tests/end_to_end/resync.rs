@@ -180,19 +180,25 @@ async fn an_update_has_its_large_values_and_the_audit_reports_a_placeholder() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_whose_values_may_not_be_read_waits_for_a_resynchronization() -> Result<()> {
-    let setup = Setup::new(DOCUMENTS, &[]).await?;
-    setup.command("cdc init --role reader --apply").succeed().await?;
-    let url = setup.postgres.url().replace("postgres@", "reader@");
-    let mut running = Pillion::connector(&url, setup.broker.address()).set(&setup.settings).spawn()?;
-    wait_for("the first snapshot", || async { Ok((setup.count("r").await? == 6).then_some(())) }).await?;
-    setup.run("REVOKE SELECT ON items FROM reader; UPDATE items SET name = 'b' WHERE id = 1").await?;
-    until_logged(&running, "cannot be reselected").await?;
+    for (denial, fix) in [
+        ("REVOKE SELECT ON items FROM reader", "GRANT SELECT ON items TO reader"),
+        ("ALTER TABLE items ENABLE ROW LEVEL SECURITY", "ALTER TABLE items DISABLE ROW LEVEL SECURITY"),
+    ] {
+        let setup = Setup::new(DOCUMENTS, &[]).await?;
+        setup.command("cdc init --role reader --apply").succeed().await?;
+        let url = setup.postgres.url().replace("postgres@", "reader@");
+        let mut running = Pillion::connector(&url, setup.broker.address()).set(&setup.settings).spawn()?;
+        wait_for("the first snapshot", || async { Ok((setup.count("r").await? == 6).then_some(())) }).await?;
+        setup.run(&format!("{denial}; UPDATE items SET name = 'b' WHERE id = 1")).await?;
+        until_logged(&running, "cannot be reselected").await?;
 
-    setup.run("GRANT SELECT ON items TO reader").await?;
-    until_logged(&running, FRESH).await?;
-    assert_eq!(setup.count("u").await?, 0);
-    setup.command("cdc audit").succeed().await?;
-    running.terminate().await
+        setup.run(fix).await?;
+        until_logged(&running, FRESH).await?;
+        assert_eq!(setup.count("u").await?, 0);
+        setup.command("cdc audit").succeed().await?;
+        running.terminate().await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

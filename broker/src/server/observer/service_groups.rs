@@ -36,14 +36,17 @@ impl BrokerObserver {
         let config = state.group_configs.get(&group.name);
         let members =
             state.groups.shard(&group.name).and_then(|shard| shard.ask(|core, _| core.member_topics(&group.name)));
-        let topics = match members.ok().flatten().filter(|topics| !topics.is_empty()) {
+        let escape = |topic: &str| regex_lite::escape(topic);
+        let names: BTreeSet<String> = match members.ok().flatten().filter(|topics| !topics.is_empty()) {
             _ if !is_service => BTreeSet::new(),
-            Some(topics) => topics,
-            None if config.retained_pattern().is_some() => return,
-            None => group.partitions.iter().map(|backlog| backlog.topic.to_string()).collect(),
+            Some(topics) => topics.iter().map(|topic| escape(topic)).collect(),
+            // The members may have stopped one after another, so the last of them does not name all topics.
+            None => {
+                let earlier = config.retained_pattern().into_iter().flat_map(|pattern| pattern.split('|'));
+                earlier.map(str::to_owned).chain(group.partitions.iter().map(|it| escape(&it.topic))).collect()
+            }
         };
-        let names = Vec::from_iter(topics.iter().map(|topic| regex_lite::escape(topic)));
-        let pattern = Some(names.join("|")).filter(|pattern| !pattern.is_empty());
+        let pattern = Some(Vec::from_iter(names).join("|")).filter(|pattern| !pattern.is_empty());
         if pattern.as_deref() != config.retained_pattern()
             && let Err(error) = state.set_retained_topics(&group.name, pattern)
         {

@@ -255,8 +255,27 @@ impl Poller {
                 self.options.status.progress().snapshot_lost_position(cause, look.next.cast_signed());
                 Ok(())
             }
-            None => Ok(()),
+            None => self.report_updated_rows(window, origin.digest.rows, look).await,
         }
+    }
+
+    /// An update takes a row out of a snapshot's window, and the stream does not publish it either.
+    async fn report_updated_rows(&self, window: &Window, original_rows: u64, look: &Look) -> Result<(), Stopped> {
+        let ids = self.ids_of(window, look);
+        if self.digest(&window.condition(&ids), &ids, look).await?.rows >= original_rows {
+            return Ok(());
+        }
+        let query = format!(
+            "SELECT sum(pg_stat_get_tuples_deleted(oid)) > 0 AND sum(pg_stat_get_tuples_updated(oid)) = 0
+             FROM unnest('{}'::oid[]) oid",
+            array(look.tables.iter().flat_map(|table| table.catalog.leaves()).map(|leaf| leaf.oid))
+        );
+        let were_deleted = ask(self.control.client(), &query).await?.first().and_then(|row| row.get(0)) == Some("t");
+        if !were_deleted {
+            let cause = "rows were updated while the initial snapshot was interrupted, so it may have missed them";
+            self.options.status.progress().snapshot_missed_rows(cause.to_owned());
+        }
+        Ok(())
     }
 
     async fn table_doubt(&self, origin: &Origin, seen: &Seen, look: &Look) -> Result<Option<Doubt>, Stopped> {
@@ -289,7 +308,7 @@ impl Poller {
     }
 
     /// A window that `look` has read, with its origin.
-    pub(super) async fn window(&self, number: u64, before: Seen, after: Seen, look: &Look) -> Result<Window, Stopped> {
+    pub(crate) async fn window(&self, number: u64, before: Seen, after: Seen, look: &Look) -> Result<Window, Stopped> {
         let (window, ids) = (Window { number, before, after, origin: None }, self.ids(look));
         let digest = self.digest(&window.condition(&ids), &ids, look).await?;
         Ok(Window { origin: Some(Origin { digest, ..self.origin(look) }), ..window })

@@ -165,7 +165,7 @@ impl SnapshotSource {
         };
         // A transaction's commit record may begin at the slot's position, so the rows get the one before.
         let number = position.as_u64().saturating_sub(1);
-        let window = Window { number, before: Seen::default(), after: seen, origin: Some(poller.origin(&look)) };
+        let window = poller.window(number, Seen::default(), seen, &look).await.map_err(of_stopped)?;
         let confirmed = Lsn::new(window.number.saturating_sub(1));
         server.slot =
             SlotPosition { confirmed, is_new: true, is_pending: true, first_transaction: look.next.cast_signed() };

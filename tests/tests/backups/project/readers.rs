@@ -89,6 +89,23 @@ async fn groups_keep_their_unread_records_unless_a_limit_overrides_that() -> Res
     until_empty(&running, "orders").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_keeps_the_topic_of_a_consumer_that_has_stopped_before_its_others() -> Result<()> {
+    let running = Pillion::server("broker").set(SHORT_RETENTION).set(["ui.stuck.time.ms=1000"]).start().await?;
+    running.cli("topic create orders refunds --config retention.ms=-1").succeed().await?;
+    running.cli("produce refunds").input("1\n").succeed().await?;
+    running.cli("consume refunds --group billing --count 1").succeed().await?;
+    let _remaining = running.cli("consume orders --group billing").spawn()?;
+    running.cli("produce orders").input("1\n").succeed().await?;
+    until_counted_as_service(running.data(), "billing").await?;
+
+    running.cli("produce refunds").input("2\n").succeed().await?;
+    running.cli("topic alter refunds --unset retention.ms").succeed().await?;
+    until_retention_has_passed(&running).await?;
+    assert!(consume(&running, "refunds").await?.ends_with("2\n"));
+    Ok(())
+}
+
 #[tokio::test]
 async fn with_kafkas_variables_retention_does_not_wait() -> Result<()> {
     let variables = [("PILLION_KAFKA_ENVIRONMENT", "true"), ("KAFKA_NUM_PARTITIONS", "1")];

@@ -131,6 +131,24 @@ async fn a_deleted_row_becomes_a_dead_letter_and_a_critical_problem() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_advises_no_update_and_reports_the_row_that_one_has_taken_from_it() -> Result<()> {
+    let settings = "[connector.orders]\ntable.include.list = 'public.events'\nsnapshot = 'initial'";
+    let project = Project::generate(super::new_server(TEN_SLOTS).await?, settings).await?;
+    project.execute(OWN_OUTBOX).await?;
+    project.send_around("order line", "'2'").await?;
+    project.setup().succeed().await?;
+    let running = project.run().await?;
+    until_problems(&running, |list| list.contains("Do not update the row")).await?;
+
+    project.execute("UPDATE events SET aggregatetype = 'order' WHERE type = 'B'").await?;
+    let problems =
+        until_problems(&running, |list| list.contains("gap-accepted") && !list.contains("connector-failed")).await?;
+    project.command(&printed_command(&problems, "outbox audit")?).succeed().await?;
+    assert_eq!(project.until_received(&running, 2).await?, "1\n3\n2\n");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_asks_for_dead_letters_gets_them() -> Result<()> {
     let project = Project::hosted("").await?;
     let running = project.command("run --set on.error=dead-letter").start().await?;

@@ -316,8 +316,9 @@ async fn long_stop(year: &mut Year) -> Result<()> {
         count(&year.services[0].database, &format!("outbox WHERE id = '{id}'")).await? == 1,
         "the backlog is pruned"
     );
-    year.pillion.line_with("deleted old segments").await?;
+    // If nothing older is left, the first records to expire are those of the backlog.
     checks::read_topics(year).await?;
+    year.pillion.line_with("deleted old segments").await?;
     until_backlog_is_handled(year).await
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::capture::Reselect;
+use crate::catalog::HIDES_ROWS;
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::{Cell, Needed};
 use crate::postgres::quoting::{identifier, literal};
@@ -67,8 +68,14 @@ impl<'a> Reselector<'a> {
         let late = |_| {
             ReplicationError::Lost(format!("reselecting from {table} took more than {} s", TIMEOUT.as_secs()).into())
         };
-        match timeout(TIMEOUT, self.rows(&query, &wanted.needed, transaction_id)).await.map_err(late)? {
-            Ok(rows) => {
+        match timeout(TIMEOUT, self.rows(&query, oid, &wanted.needed, transaction_id)).await.map_err(late)? {
+            Ok(None) => {
+                if !std::mem::replace(&mut self.is_failing, true) {
+                    tracing::warn!(%table, "unchanged TOAST values cannot be reselected, because row-level security hides rows. Give the role BYPASSRLS, or a policy USING (true)");
+                }
+                Ok(Reselected::Denied)
+            }
+            Ok(Some(rows)) => {
                 self.is_failing = false;
                 let row = <[_; 1]>::try_from(rows).map(|[row]| row).unwrap_or_default();
                 Ok(Reselected::Values(wanted.columns.iter().map(|(index, _)| *index).zip(row).collect()))
@@ -89,12 +96,14 @@ impl<'a> Reselector<'a> {
         }
     }
 
+    /// Returns `None` if there is no row, and row-level security may be the reason.
     async fn rows(
         &mut self,
         query: &str,
+        oid: u32,
         needed: &[Needed],
         transaction_id: u32,
-    ) -> Result<Vec<Vec<Cell>>, WalsenderError> {
+    ) -> Result<Option<Vec<Vec<Cell>>>, WalsenderError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             none => none.insert(RowReader::connect(&self.url, &self.config.slot, self.config.row_bytes_max).await?),
@@ -109,6 +118,9 @@ impl<'a> Reselector<'a> {
             }
             self.visible = Some(transaction_id);
         }
-        reader.needed_rows(query, needed.to_vec()).await
+        let rows = reader.needed_rows(query, needed.to_vec()).await?;
+        let hiding = format!("SELECT 1 FROM pg_class c WHERE c.oid = {oid} AND {HIDES_ROWS}");
+        let may_be_hidden = rows.is_empty() && !reader.rows(&hiding).await?.is_empty();
+        Ok((!may_be_hidden).then_some(rows))
     }
 }

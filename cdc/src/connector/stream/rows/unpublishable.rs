@@ -16,13 +16,14 @@ use tokio::time::Instant;
 use super::RowHandler;
 use crate::config::OnError;
 use crate::connector::current_row::{self, CurrentRow, RowKey};
-use crate::connector::error::{ConnectorError, Ended};
+use crate::connector::error::{ConnectorError, Ended, ReadFromTable};
 use crate::connector::row::RowPosition;
 use crate::connector::stream::reader::OpenTransaction;
 use crate::progress::SourceName;
 use crate::publish::{NoRoom, Publisher};
 use crate::router::{Poison, PoisonContent};
 use crate::source::ReplicationSession;
+use crate::source::polling::window::Window;
 
 /// The search for a row scans its table if the id has no index.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -77,6 +78,9 @@ impl<S: ReplicationSession, P: Publisher> RowHandler<'_, '_, S, P> {
             Correction::Impossible(reason) | Correction::Pending(reason) => {
                 self.via.relay.reject(self.via.router.trace_of(&content), &position, Some(causes::text(&*reason)));
                 if on_error != OnError::Skip {
+                    let is_in_window =
+                        self.writer.sent().snapshot.as_deref().is_some_and(|it| Window::parse(it).is_ok());
+                    let reason = if is_in_window { ReadFromTable(causes::text(&*reason)).into() } else { reason };
                     return Err(Ended::Fatal(ConnectorError::Row { position, reason }));
                 }
                 self.writer.skip(position, &*reason);
