@@ -70,6 +70,9 @@ pub(crate) struct Horizon {
     pub(crate) lsn: u64,
     pub(crate) xid: u64,
     pub(crate) time_ms: i64,
+    /// [`Sample::updates`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) updates: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +90,8 @@ pub(crate) struct Sample {
     pub(crate) next_xid: u64,
     pub(crate) lsn: u64,
     pub(crate) time_ms: i64,
+    /// The number of updates that the statistics of the outbox tables had counted before this moment, if it was read.
+    pub(crate) updates: Option<u64>,
 }
 
 impl Anchor {
@@ -103,8 +108,8 @@ impl Anchor {
 
 impl Sample {
     pub(crate) fn horizon(self, progress: &Progress) -> Horizon {
-        let Sample { next_xid: xid, lsn, time_ms, .. } = self;
-        Horizon { system: progress.system_id.clone(), timeline: progress.timeline, lsn, xid, time_ms }
+        let Sample { next_xid: xid, lsn, time_ms, updates, .. } = self;
+        Horizon { system: progress.system_id.clone(), timeline: progress.timeline, lsn, xid, time_ms, updates }
     }
 }
 
@@ -269,10 +274,10 @@ mod tests {
     #[test]
     fn a_horizon_waits_for_open_transactions_and_then_for_the_progress() {
         let shared = SharedAnchor::default();
-        shared.add_sample(Sample { oldest_xid: 5, next_xid: 9, lsn: 100, time_ms: 1 });
-        shared.add_sample(Sample { oldest_xid: 5, next_xid: 20, lsn: 200, time_ms: 2 });
+        shared.add_sample(Sample { oldest_xid: 5, next_xid: 9, lsn: 100, time_ms: 1, updates: None });
+        shared.add_sample(Sample { oldest_xid: 5, next_xid: 20, lsn: 200, time_ms: 2, updates: None });
         assert_eq!(stored(&shared, 250), None);
-        shared.add_sample(Sample { oldest_xid: 25, next_xid: 30, lsn: 300, time_ms: 3 });
+        shared.add_sample(Sample { oldest_xid: 25, next_xid: 30, lsn: 300, time_ms: 3, updates: None });
         assert_eq!(stored(&shared, 299), None);
         let Horizon { xid, time_ms, lsn, .. } = stored(&shared, 300).unwrap().current.horizon;
         assert_eq!((xid, time_ms, lsn), (9, 1, 300));
@@ -282,7 +287,7 @@ mod tests {
     fn a_horizon_does_not_pass_a_joined_table_before_it_is_searched() {
         let shared = SharedAnchor::default();
         let horizon_at = |step| {
-            shared.add_sample(Sample { oldest_xid: step, next_xid: step, lsn: step, time_ms: 1 });
+            shared.add_sample(Sample { oldest_xid: step, next_xid: step, lsn: step, time_ms: 1, updates: None });
             stored(&shared, step).unwrap().current.horizon.xid
         };
         assert_eq!((shared.hold_for_join(4), horizon_at(5), shared.hold_for_join(4)), (None, 5, None));
@@ -294,7 +299,7 @@ mod tests {
     #[test]
     fn a_streamed_row_ends_a_series_of_recoveries_before_the_horizon_moves() {
         let shared = SharedAnchor::default();
-        shared.add_sample(Sample { oldest_xid: 5, next_xid: 5, lsn: 100, time_ms: 1 });
+        shared.add_sample(Sample { oldest_xid: 5, next_xid: 5, lsn: 100, time_ms: 1, updates: None });
         shared.set(Some(Anchor { recoveries: 4, ..stored(&shared, 100).unwrap() }));
         assert_eq!(stored(&shared, 100).unwrap().recoveries, 4);
         shared.add_row("outbox", b"id", 7, 2);
@@ -306,7 +311,7 @@ mod tests {
         let shared = SharedAnchor::default();
         for step in 1..100 {
             let time_ms = step as i64 * 5000;
-            shared.add_sample(Sample { oldest_xid: step, next_xid: step, lsn: step, time_ms });
+            shared.add_sample(Sample { oldest_xid: step, next_xid: step, lsn: step, time_ms, updates: None });
             shared.add_row(&step.to_string(), b"id", 1, time_ms);
             let anchor = stored(&shared, step).unwrap();
             assert!(step < 13 || (60_000..=120_000).contains(&(time_ms - anchor.earlier.horizon.time_ms)));

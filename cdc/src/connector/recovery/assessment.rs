@@ -86,6 +86,7 @@ impl Facts {
                 time_ms: horizon.time_ms,
                 since_ms: anchor.since_ms,
                 published_ms: published.max().unwrap_or(0),
+                updates: horizon.updates,
             },
             has_lost_commits: self.has_lost_commits || loss.is_some(),
             // An upgrade recreates the publication, which hides the time of its last change.

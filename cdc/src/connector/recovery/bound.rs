@@ -21,6 +21,17 @@ pub(super) struct Bound {
     pub(super) since_ms: i64,
     /// No row that was written later has been published.
     pub(super) published_ms: i64,
+    /// [`Horizon::updates`].
+    pub(super) updates: Option<u64>,
+}
+
+/// Whether a candidate may have been updated, which replaces its commit time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Updates {
+    Excluded,
+    /// The statistics show none, but they do not cover the whole gap.
+    Unknown,
+    Counted,
 }
 
 /// The decision about a candidate whose event is in no topic.
@@ -52,6 +63,15 @@ impl Bound {
             Some(_) => Verdict::Held,
             None if age <= margin => Verdict::Held,
             None => Verdict::Handled,
+        }
+    }
+
+    /// `count` is the number of updates in the statistics now. Those from before the horizon concern no candidate.
+    pub(super) fn updates_in_gap(&self, count: u64, has_statistics_of_gap: bool) -> Updates {
+        match has_statistics_of_gap {
+            true if count == 0 || self.updates == Some(count) => Updates::Excluded,
+            false if count == 0 => Updates::Unknown,
+            _ => Updates::Counted,
         }
     }
 

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use super::Attempt;
 use super::assessment::Assessment;
-use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS};
+use super::bound::{Bound, CLOCK_MARGIN_MS, DAY_MS, Updates};
 use super::error::{RecoveryError, Result};
 use crate::catalog::PUBLICATION_CHANGE;
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::Cell;
-use crate::postgres::quoting::{array, identifier, literal};
+use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{
-    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, limit_row, mark_withheld,
-    widen,
+    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, count_updates, limit_row,
+    mark_withheld, widen,
 };
 
 const FETCH_ROWS: u32 = 4096;
@@ -101,13 +101,7 @@ impl<'a> Outbox<'a> {
     /// Whether a table without times is known to have been updated, which makes its rows look new.
     pub(super) async fn has_untimed_updates(&self) -> Result<bool> {
         let untimed = self.tables.iter().zip(&self.chronologies).filter(|(_, it)| it.insert_time().is_none());
-        self.has_updates(untimed.map(|(table, _)| table)).await
-    }
-
-    async fn has_updates(&self, tables: impl Iterator<Item = &Table>) -> Result<bool> {
-        let oids = array(tables.flat_map(|table| table.catalog.leaves()).map(|leaf| leaf.oid));
-        let query = "select from unnest($1::oid[]) oid where pg_stat_get_tuples_updated(oid) > 0 limit 1";
-        Ok(self.client.query_opt(query, &[&oids]).await?.is_some())
+        Ok(count_updates(self.client, untimed.map(|(table, _)| &table.catalog)).await? > 0)
     }
 
     /// Whether every table has a row of an earlier transaction.
@@ -273,18 +267,18 @@ impl<'a> Outbox<'a> {
         if bound.xid.is_none() || !self.chronologies.iter().all(Chronology::has_commit_times) {
             return Ok((NO_TIME, for_all(micros(NO_TIME))));
         }
-        if self.has_updates(self.tables.iter()).await? {
-            return Ok((NO_TIME, for_all(micros(COMMIT_TIME))));
-        }
+        let count = count_updates(self.client, self.tables.iter().map(|table| &table.catalog)).await?;
         // A standby counts no updates, and a crash resets the counts.
-        if !has_forked && self.has_statistics_since(bound.time_ms).await? {
-            return Ok((COMMIT_TIME, for_all(micros(NO_TIME))));
-        }
+        let has_statistics_of_gap = !has_forked && self.has_statistics_since(bound.time_ms).await?;
         let insertion = |(index, chronology): (usize, &Chronology)| match chronology.sequence() {
             Some(sequence) if self.tables.len() == 1 => format!("({})::int8", chronology.row_number(sequence)),
             _ => micros(&self.time(index)),
         };
-        Ok((COMMIT_TIME, self.chronologies.iter().enumerate().map(insertion).collect()))
+        Ok(match bound.updates_in_gap(count, has_statistics_of_gap) {
+            Updates::Excluded => (COMMIT_TIME, for_all(micros(NO_TIME))),
+            Updates::Unknown => (COMMIT_TIME, self.chronologies.iter().enumerate().map(insertion).collect()),
+            Updates::Counted => (NO_TIME, for_all(micros(COMMIT_TIME))),
+        })
     }
 
     async fn has_statistics_since(&self, time_ms: i64) -> Result<bool> {

@@ -7,7 +7,7 @@ use crate::postgres::{ServerIdentity, SlotPosition};
 use crate::progress::anchor::{Horizon, Witness, Witnesses};
 
 const NOW: i64 = 400 * DAY_MS;
-const BOUND: Bound = Bound { xid: Some(9), time_ms: NOW, since_ms: DAY_MS, published_ms: NOW + 5000 };
+const BOUND: Bound = Bound { xid: Some(9), time_ms: NOW, since_ms: DAY_MS, published_ms: NOW + 5000, updates: None };
 
 #[test]
 fn an_absent_event_is_missing_only_if_its_topic_would_still_have_it() {
@@ -28,6 +28,21 @@ fn an_absent_event_is_missing_only_if_its_topic_would_still_have_it() {
         assert_eq!(verdicts, expected, "{} {retained_ms} {is_exact}", row_ms - NOW);
     }
     assert_eq!([Some(9), None].map(|xid| Bound { xid, ..BOUND }.verdict(None, week_ago, false)), [Missing, MayRepeat]);
+}
+
+#[test]
+fn only_updates_after_the_horizon_put_the_commit_times_in_doubt() {
+    for (at_horizon, count, has_statistics_of_gap, expected) in [
+        (None, 0, true, Updates::Excluded),
+        (Some(3), 3, true, Updates::Excluded),
+        (Some(3), 4, true, Updates::Counted),
+        (None, 3, true, Updates::Counted),
+        (Some(3), 3, false, Updates::Counted),
+        (Some(0), 0, false, Updates::Unknown),
+    ] {
+        let updates = Bound { updates: at_horizon, ..BOUND }.updates_in_gap(count, has_statistics_of_gap);
+        assert_eq!(updates, expected, "{at_horizon:?} {count} {has_statistics_of_gap}");
+    }
 }
 
 #[test]

@@ -99,11 +99,11 @@ fn the_headers_keep_their_stored_form_through_a_restart() {
     headers.connected("db".to_owned());
     headers.key_found("outbox");
     headers.row_sent("outbox", b"a", 503, 20);
-    headers.sampled(Sample { oldest_xid: 500, next_xid: 500, lsn: 800, time_ms: 10 });
+    headers.sampled(Sample { oldest_xid: 500, next_xid: 500, lsn: 800, time_ms: 10, updates: Some(3) });
 
     let stored = headers.headers(&progress());
     let texts = stored.iter().map(|header| (&*header.key, str::from_utf8(header.value.as_deref().unwrap()).unwrap()));
-    let horizon = r#""horizon":{"system":"1","timeline":1,"lsn":800,"xid":500,"time_ms":10}"#;
+    let horizon = r#""horizon":{"system":"1","timeline":1,"lsn":800,"xid":500,"time_ms":10,"updates":3}"#;
     let current = format!(r#"{{{horizon},"witnesses":{{"outbox":{{"id":"a","xid":503,"time_ms":20}}}}}}"#);
     let earlier = format!(r#"{{{horizon},"witnesses":{{}}}}"#);
     let anchor = format!(r#"{{"address":"db","since_ms":10,"current":{current},"earlier":{earlier},"recoveries":0}}"#);

@@ -47,6 +47,7 @@ impl NewWindow {
                     next_xid: look.next,
                     lsn: number + 1,
                     time_ms: look.time_micros / 1000,
+                    updates: None,
                 },
                 progress: Progress { snapshot: Some(window.to_text()), ..Progress::up_to(server, window.end()) },
                 _exporter: poller,

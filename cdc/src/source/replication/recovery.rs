@@ -23,7 +23,13 @@ const SAMPLE: &str = "select pg_snapshot_xmin(s)::text::int8, pg_snapshot_xmax(s
 pub(crate) async fn sample(control: &Control) -> Result<Sample, ControlError> {
     let row = control.client().query_one(&control.for_server(SAMPLE), &[]).await?;
     let number = |column| row.try_get(column).map(i64::unsigned_abs);
-    Ok(Sample { oldest_xid: number(0)?, next_xid: number(1)?, lsn: number(2)?, time_ms: row.try_get(3)? })
+    Ok(Sample {
+        oldest_xid: number(0)?,
+        next_xid: number(1)?,
+        lsn: number(2)?,
+        time_ms: row.try_get(3)?,
+        updates: None,
+    })
 }
 
 /// Records a gap if a table has joined the publication since the horizon, and has rows that were written in between.

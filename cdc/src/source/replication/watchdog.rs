@@ -25,7 +25,9 @@ use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::{self, CheckFailure};
+use crate::progress::anchor::Sample;
 use crate::source::ReplicationError;
+use crate::source::stored::count_updates;
 use crate::source::switch::{SWITCHED, SwitchWatch};
 use crate::status::{Flow, Obstacle};
 
@@ -167,6 +169,8 @@ pub(super) struct Monitor {
     awaits_standby: bool,
     /// A catalog that was read while nothing was writing. It is current until this transaction id is assigned.
     catalog: Option<(u64, Catalog)>,
+    /// The outbox's updates at the previous check. A count from after a sample could include those of later transactions.
+    updates: Option<u64>,
 }
 
 impl Monitor {
@@ -192,6 +196,7 @@ impl Monitor {
             server_lsn,
             warning,
             catalog: None,
+            updates: None,
         }
     }
 
@@ -323,7 +328,8 @@ impl Monitor {
                 self.rows.update_tables(&self.control, &catalog).await?;
                 if let Ok(sample) = sample {
                     super::recovery::check_joined_tables(&self.control, &self.connector, &catalog, sample).await;
-                    status.progress().sampled(sample);
+                    status.progress().sampled(Sample { updates: self.updates, ..sample });
+                    self.updates = count_updates(client, &catalog.tables).await.ok();
                     self.catalog = (sample.oldest_xid == sample.next_xid).then_some((sample.next_xid, catalog));
                 }
                 break;

@@ -228,6 +228,15 @@ impl Project {
         until(&orders, &format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM {slot}")).await
     }
 
+    /// The progress records of the connector of orders as JSON, without the escapes of their headers.
+    async fn progress_records(&self, running: &Running) -> Result<String> {
+        let query = "SELECT system_identifier FROM pg_control_system()";
+        let system: i64 = self.orders().await?.query_one(query, &[]).await?.get(0);
+        let consume = running.cli("consume --read-committed --exit-at-end --json");
+        let (_, records, _) = consume.arg(format!("__pillion-progress-{system}-pillion_orders")).output().await?;
+        Ok(records.replace('\\', ""))
+    }
+
     async fn stop(&self, mut running: Running) -> Result<()> {
         running.terminate().await?;
         self.until_slots_are_free().await

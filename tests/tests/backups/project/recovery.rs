@@ -1,6 +1,9 @@
 //! Recoveries keep the order, and cover every way in which a slot becomes unreadable.
 
+use std::cell::Cell;
+
 use anyhow::Result;
+use pillion_test_kit::wait_for;
 
 use super::{Project, THREE_SLOTS, until_healthy, until_problems};
 use crate::scene::{EVENTS, lines, until};
@@ -47,6 +50,33 @@ async fn commit_timestamps_order_a_recovery_unless_rows_were_updated() -> Result
         }
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_from_before_the_gap_does_not_cost_the_order_of_commits() -> Result<()> {
+    let project = Project::new("track_commit_timestamp=on", "").await?;
+    let running = project.run_with_history().await?;
+    project.execute("UPDATE pillion.outbox SET type = type WHERE payload = '1'").await?;
+    // A horizon is stored with the next event.
+    let sent = Cell::new(3);
+    wait_for("a horizon that follows the update", || async {
+        sent.set(sent.get() + 1);
+        project.send(sent.get()..=sent.get()).await?;
+        Ok(project.progress_records(&running).await?.contains("\"updates\":1").then_some(()))
+    })
+    .await?;
+    project.stop(running).await?;
+    project.drop_slots().await?;
+
+    let (first, second) = (sent.get() + 1, sent.get() + 2);
+    let slow = project.orders().await?;
+    slow.batch_execute(&format!("BEGIN; {} VALUES ('order', 'k', 'Placed', '{second}')", super::INSERT)).await?;
+    project.send(first..=first).await?;
+    slow.batch_execute("COMMIT").await?;
+
+    let running = project.run().await?;
+    project.assert_delivered(&running, second).await?;
+    until_healthy(&running).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

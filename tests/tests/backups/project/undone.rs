@@ -23,15 +23,10 @@ impl Project {
 
     /// Waits until the connector of orders has stored a horizon that follows the events so far.
     async fn until_anchored(&self, running: &Running) -> Result<()> {
-        let query = "SELECT system_identifier, pg_current_xact_id()::text::int8 FROM pg_control_system()";
-        let row = self.orders().await?.query_one(query, &[]).await?;
-        let topic = format!("__pillion-progress-{}-pillion_orders", row.get::<_, i64>(0));
-        let consume = running.cli("consume --read-committed --exit-at-end --json").arg(topic);
-        let is_later =
-            |text: &str| text.split([',', '}']).next().and_then(|xid| xid.parse().ok()) > Some(row.get::<_, i64>(1));
+        let next: i64 = self.orders().await?.query_one("SELECT pg_current_xact_id()::text::int8", &[]).await?.get(0);
+        let is_later = |text: &str| text.split([',', '}']).next().and_then(|xid| xid.parse().ok()) > Some(next);
         wait_for("a horizon", || async {
-            let (_, headers, _) = consume.output().await?;
-            let headers = headers.replace('\\', "");
+            let headers = self.progress_records(running).await?;
             let mut horizons = headers.split("\"horizon\":").skip(1).filter_map(|rest| rest.split_once("\"xid\":"));
             Ok(horizons.any(|(_, text)| is_later(text)).then_some(()))
         })
@@ -307,8 +302,10 @@ async fn a_failover_removes_no_valid_event_whose_row_was_deleted_just_before_it(
         project.replace_server(promoted);
 
         let running = project.run().await?;
-        let problems = until_problems(&running, |list| list.contains("connector-failed")).await?;
-        assert!(problems.contains("--undone-since"), "{problems}");
+        until_problems(&running, |list| list.contains("connector-failed")).await?;
+        // The problem's text depends on whether the connector has noticed the deletion, but the plan asks in both cases.
+        let plan = project.command("recover --dry-run").succeed().await?;
+        assert!(plan.contains("--undone-since"), "{plan}");
         assert_eq!(project.received().await?, lines(1..=4));
         project.command(&format!("recover --yes {since_fork}")).succeed().await?;
         project.send(5..=5).await?;

@@ -15,7 +15,7 @@ struct Case {
 fn point(at: u64) -> Point {
     let time_ms = NOW_MS - 60_000;
     let witness = Witness { id: at.to_string(), xid: at as u32, time_ms };
-    let horizon = Horizon { system: "a".to_owned(), timeline: 1, lsn: at, xid: at, time_ms };
+    let horizon = Horizon { system: "a".to_owned(), timeline: 1, lsn: at, xid: at, time_ms, updates: None };
     Point { horizon, witnesses: [("outbox".to_owned(), witness)].into() }
 }
 
