@@ -24,7 +24,10 @@ test('a saga runs to its end without sleeping', async (t) => {
   assert.equal(await shop.makeDue('TimedOut', '1'), 1);
   await shop.waitUntilHandled('orders');
   assert.deepEqual(handled, ['TimedOut 1']);
-  await assert.rejects(shop.waitUntilHandled([], { timeout: 0 }), /payments has not handled TimedOut.*Start its worker/);
+  // The first wait gives payments the time to receive its events.
+  for (const timeout of [3000, 0]) {
+    await assert.rejects(shop.waitUntilHandled([], { timeout }), /payments has not handled TimedOut.*Start its worker/);
+  }
 
   workers.push(await startWorker({ Cancelled: reply('Refunded') }, of('payments')));
   await shop.waitUntilHandled();

@@ -99,9 +99,12 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     let console = logged_address(&connector, "console on ").await?;
     let is_ready = || async { Ok((http::get(&console, "/readyz").await?.status == 200).then_some(())) };
     wait_for("readiness", is_ready).await.with_context(|| connector.log())?;
-    // No topic can have this name, and the row must not hold up the next one.
+    // No topic can have this name, so the next row waits until this one is given up.
     Rows::of("order line").insert(&database).await?;
+    let id: String = database.query_one("SELECT id::text FROM outbox", &[]).await?.try_get(0)?;
     first_event().insert(&database).await?;
+    connector.log_with(&format!("outbox give-up {id}")).await?;
+    pillion(&["outbox", "give-up", &id], &variables(&container), &places).succeed().await?;
 
     let consume = |service: &str, flags: &[&str]| {
         let deployment = MANIFEST.split("kind: Deployment").find(|text| text.contains(&format!("app: {service} ")));
