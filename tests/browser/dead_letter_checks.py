@@ -12,7 +12,7 @@ LETTERS = "[aria-label='Dead letters']"
 
 
 async def check_a_connectors_dead_letter_is_dismissed_corrected_and_replayed(browser, program, pictures):
-    async with Pillion(program, "dev", *WRITES) as pillion:
+    async with Pillion(program, "dev", "--set=on.error=dead-letter", *WRITES) as pillion:
         sql = await database(pillion)
         for number, page in enumerate(pages(browser, pillion.url, pictures), 1):
             sql(f"""insert into outbox (id, aggregatetype, aggregateid, type, payload)

@@ -81,7 +81,7 @@ async def finds_one_key(page, table, key):
 
 async def check_the_flow_of_twenty_services_stays_on_the_first_screen(browser, program, pictures):
     services = [f"service{number:02}" for number in range(20)]
-    async with Project(program, services[:2]) as project:
+    async with Project(program, services[:2], "--set=on.error=dead-letter") as project:
         project.shell(f"rm pillion.toml && pillion init {' '.join(services)}")
         await project.restart()
         for service in services:
@@ -173,7 +173,7 @@ async def stage_a_shop(project):
 
 async def check_the_flow_of_a_new_project_leads_to_retry_discard_and_replay(browser, program, pictures):
     """The README shows the top of the picture flow-shop-light-desktop.png."""
-    async with Project(program, ["orders", "payments", "shipping"]) as project:
+    async with Project(program, ["orders", "payments", "shipping"], "--set=on.error=dead-letter") as project:
         await stage_a_shop(project)
         for page in reversed(pages(browser, project.url, pictures)):
             await page.open("")

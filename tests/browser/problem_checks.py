@@ -28,7 +28,7 @@ NINE_KINDS = """
 
 
 async def check_the_overview_shows_no_problem_and_then_several(browser, program, pictures):
-    async with Pillion(program, "dev", *WRITES) as pillion:
+    async with Pillion(program, "dev", "--set=on.error=dead-letter", *WRITES) as pillion:
         sql = await database(pillion)
         for page in pages(browser, pillion.url, pictures):
             await page.open("")
