@@ -20,7 +20,7 @@
 # The first two images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the
 # programs, their libraries and CA certificates, but no shell.
 
-FROM rust:1.95-bookworm AS programs
+FROM rust:1.100-bookworm AS programs
 # A Cargo profile. `demo` builds much sooner and runs much slower; docker-compose.yml uses it.
 ARG PROFILE=release
 WORKDIR /src

@@ -121,7 +121,7 @@ fn s3(builder: AmazonS3Builder, allows_instance: bool) -> Result<Arc<dyn ObjectS
     let endpoint = builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint));
     let is_plain = endpoint.is_some_and(|url| url.starts_with("http://"));
     // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = pillion_tls::crypto_provider().install_default();
     let built = builder
         .with_allow_http(is_plain)
         .with_config(Key::Client(ClientConfigKey::NoSystemCertificates), (is_plain && has_keys).to_string())

@@ -238,7 +238,7 @@ fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
         Some(path) => return Err(format!("{} is not a file", path.display())),
         None => Trust::of_system(http_client::system_roots()).ok_or("this system has none")?,
     };
-    let versions = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+    let versions = ClientConfig::builder_with_provider(pillion_tls::crypto_provider().into())
         .with_safe_default_protocol_versions();
     Ok(Verifier::new(trust, true).install(versions.map_err(|error| error.to_string())?).with_no_client_auth())
 }

@@ -81,7 +81,7 @@ impl Memory {
         let taken = async {
             loop {
                 let released = self.released.notified();
-                if self.free.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| free.checked_sub(bytes)).is_ok() {
+                if self.free.try_update(Ordering::AcqRel, Ordering::Acquire, |free| free.checked_sub(bytes)).is_ok() {
                     return Reservation(Arc::new(Held { memory: Arc::clone(self), bytes: AtomicUsize::new(bytes) }));
                 }
                 released.await;

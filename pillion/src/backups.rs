@@ -14,7 +14,6 @@ mod silence;
 mod slots;
 mod takeover;
 
-use std::convert::Infallible;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -199,7 +198,7 @@ fn heartbeat(config: &BackupConfig, store: &Store) -> HeartbeatWriter {
     HeartbeatWriter::new(Heartbeat::new(host, rand::random(), config.interval), store.clone())
 }
 
-async fn keep_beating(writer: &HeartbeatWriter) -> Infallible {
+async fn keep_beating(writer: &HeartbeatWriter) -> ! {
     loop {
         // Each backup writes it too, and reports the error.
         let _ = writer.beat().await;

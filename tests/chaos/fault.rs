@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use pillion_tests::proxy::{END_TXN, Fault as WireFault};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};

@@ -12,7 +12,7 @@ use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::Writers;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 

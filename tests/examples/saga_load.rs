@@ -131,7 +131,7 @@ async fn place(saga: &Arc<Saga>, style: &str, orders: usize) -> Result<()> {
         let (left, is_full, style) = (Arc::clone(&left), Arc::clone(&is_full), style.to_owned());
         let mut client = OrderClient::connect(saga).await?;
         placing.spawn(async move {
-            while left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
+            while left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok() {
                 while is_full.load(Ordering::Relaxed) {
                     tokio::time::sleep(LOOK).await;
                 }

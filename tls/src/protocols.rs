@@ -73,7 +73,7 @@ impl Protocols {
         &self,
         with_provider: fn(Arc<CryptoProvider>) -> ConfigBuilder<Side, WantsVersions>,
     ) -> Result<ConfigBuilder<Side, WantsVerifier>, TlsError> {
-        let provider = CryptoProvider { cipher_suites: self.suites.clone(), ..ring::default_provider() };
+        let provider = CryptoProvider { cipher_suites: self.suites.clone(), ..crate::crypto_provider() };
         let builder = with_provider(Arc::new(provider)).with_protocol_versions(&self.versions);
         builder.map_err(|error| TlsError::invalid(SUITES_KEY, error.to_string()))
     }

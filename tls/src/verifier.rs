@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{
     CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
 };
@@ -134,7 +134,7 @@ pub(crate) struct ClientVerifier {
 
 impl ClientVerifier {
     pub(crate) fn new(trust: Trust, is_mandatory: bool) -> Self {
-        let (roots, provider) = (Arc::new(trust.roots.clone()), Arc::new(ring::default_provider()));
+        let (roots, provider) = (Arc::new(trust.roots.clone()), Arc::new(crate::crypto_provider()));
         let chains = WebPkiClientVerifier::builder_with_provider(roots, provider).build().ok();
         Self { trust, chains, is_mandatory, algorithms: algorithms() }
     }
@@ -188,7 +188,7 @@ impl ClientCertVerifier for ClientVerifier {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    crate::crypto_provider().signature_verification_algorithms
 }
 
 fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {

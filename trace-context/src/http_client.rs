@@ -45,7 +45,7 @@ pub(crate) fn client(tls: Option<ClientConfig>) -> io::Result<Client> {
     let tls = match tls {
         Some(tls) => tls,
         // Left to itself, reqwest needs a process-wide crypto provider and loads the system's certificates.
-        None => ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        None => ClientConfig::builder_with_provider(pillion_tls::crypto_provider().into())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_root_certificates(RootCertStore::empty())

@@ -76,7 +76,7 @@ impl Situation<'_> {
 
     /// The leader's security settings that a member is known to lack.
     pub(super) fn missing_protections(&self, node_id: NodeId) -> Vec<String> {
-        let own = Some(&self.settings.protections).filter(|_| node_id == self.node_id());
+        let own = (node_id == self.node_id()).then_some(&self.settings.protections);
         let protections = own.or_else(|| self.peers.condition(node_id).map(|condition| &condition.protections));
         protections.map(|it| self.row.protections.difference(it).cloned().collect()).unwrap_or_default()
     }

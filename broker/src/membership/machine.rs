@@ -251,7 +251,7 @@ impl Machine {
         let (own, sender) = (&settings.member, &status.member);
         let is_own = status.incarnation == settings.incarnation && sender.is(own);
         if let Some(address) = dialed {
-            peers.vacate(address, Some(sender).filter(|_| !is_own));
+            peers.vacate(address, (!is_own).then_some(sender));
             let is_holder = row.has(sender) && row.member(own.node_id).is_some_and(|held| held.peer_address == address);
             if is_holder && !is_own && sender.node_id == own.node_id {
                 return Err(Refusal::DuplicateNodeId { node_id: own.node_id, address: address.to_owned() });

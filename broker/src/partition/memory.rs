@@ -134,7 +134,7 @@ impl LogMemory {
 fn is_due(warned_ms: &AtomicI64) -> bool {
     let now = now_ms();
     let is_due = |last: i64| ((now - last).abs() >= WARNING_INTERVAL_MS).then_some(now);
-    warned_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
+    warned_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
 }
 
 impl Partition {

@@ -3,7 +3,6 @@
 mod copier;
 mod reports;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -172,7 +171,7 @@ impl Shared {
         }
     }
 
-    async fn send(&self, mut writer: FrameWriter, reports: &Reports) -> Result<Infallible, PeerError> {
+    async fn send(&self, mut writer: FrameWriter, reports: &Reports) -> Result<!, PeerError> {
         let mut heartbeats = messages::heartbeats(self.options.session_timeout);
         loop {
             tokio::select! {

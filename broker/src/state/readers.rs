@@ -5,7 +5,6 @@
 //! holds the topics of its members and of its offsets, until those offsets expire or the disk gets low.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
@@ -125,7 +124,7 @@ impl BrokerState {
         &self,
         group: &str,
         pattern: Option<String>,
-    ) -> Result<(), GroupConfigChangeError<Infallible>> {
+    ) -> Result<(), GroupConfigChangeError<!>> {
         let settings = self.settings.in_force();
         let change = [(RETAINED_TOPICS, pattern.map_or(ConfigChange::Delete, ConfigChange::Set))];
         let changed = |old: &GroupConfig| Ok(old.changed(change, settings.config()).unwrap_or_else(|_| old.clone()));

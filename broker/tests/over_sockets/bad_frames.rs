@@ -191,7 +191,7 @@ fn tens_of_millions_of_tagged_fields_close_the_connection() {
 #[test]
 fn random_bytes_never_harm_others() {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let broker = TestBroker::fresh(&[("auto.create.topics.enable", "false")]);
     let mut neighbour = broker.client();
     let mut random = StdRng::seed_from_u64(11);

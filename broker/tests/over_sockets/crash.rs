@@ -6,7 +6,7 @@
 pub(crate) mod machine;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::support::{History, Load, Producer, batch, create_topic, delete_topic, list_offset, metadata, produce};
 use machine::Machine;

@@ -122,7 +122,7 @@ async fn read_slots(control: &Control, config: &ConnectorConfig) -> Result<Vec<S
             publication: row.try_get(2)?,
             is_for_all_tables: row.try_get(3)?,
             has_deletes: row.try_get(4)?,
-            tables: names.chunks_exact(2).map(|it| TableName { schema: it[0].clone(), name: it[1].clone() }).collect(),
+            tables: names.as_chunks().0.iter().cloned().map(|[schema, name]| TableName { schema, name }).collect(),
             has_new_publication: row.try_get(6)?,
             is_unread_default: row.try_get(7)?,
         });

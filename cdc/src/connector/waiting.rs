@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use crate::backoff::{Backoff, REASONS_MAX};

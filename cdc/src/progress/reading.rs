@@ -33,7 +33,7 @@ pub(crate) enum ReadingError {
     #[error("topic {topic} cannot be read{}", recovery_if_corrupt(.topic, .source))]
     Client {
         /// The topic.
-        topic: String,
+        topic: Box<str>,
         /// Why.
         #[source]
         source: ClientError,
@@ -42,7 +42,7 @@ pub(crate) enum ReadingError {
     #[error("the end offset of topic {topic} is unknown")]
     Offsets {
         /// The topic.
-        topic: String,
+        topic: Box<str>,
         /// Why.
         #[source]
         source: AdminError,
@@ -51,13 +51,13 @@ pub(crate) enum ReadingError {
     #[error("topic {topic} could not be read to its end in {} s", TIMEOUT.as_secs())]
     TimedOut {
         /// The topic.
-        topic: String,
+        topic: Box<str>,
     },
     /// `progress.topic.prefix` was changed, and this topic is stale.
     #[error("the progress in topic {topic} was moved to topic {to}")]
     Moved {
         /// The topic.
-        topic: String,
+        topic: Box<str>,
         /// The topic that took its place.
         to: String,
     },
@@ -65,7 +65,7 @@ pub(crate) enum ReadingError {
     #[error("the progress record at offset {offset} of topic {topic} cannot be used: {reason}. {}", recovery(.topic))]
     Record {
         /// The topic.
-        topic: String,
+        topic: Box<str>,
         /// The record's offset.
         offset: i64,
         /// Why.
@@ -104,7 +104,7 @@ impl Progress {
 /// [`ReadingError`].
 pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progress, Vec<Header>)>, ReadingError> {
     let deadline = Instant::now() + TIMEOUT;
-    let offsets = |source| ReadingError::Offsets { topic: topic.to_owned(), source };
+    let offsets = |source| ReadingError::Offsets { topic: topic.into(), source };
     let first =
         |listed: Vec<pillion_client::ListedOffset>| listed.first().and_then(|listed| listed.offset).unwrap_or(0);
     let end = first(client.admin().list_stable_offsets(topic).await.map_err(offsets)?);
@@ -113,7 +113,7 @@ pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progres
     let Some(ConsumedRecord { offset, value, headers, .. }) = last else { return Ok(None) };
     let value = value.unwrap_or_default();
     if let Some(to) = value.strip_prefix(MOVED_TO.as_bytes()) {
-        return Err(ReadingError::Moved { topic: topic.to_owned(), to: String::from_utf8_lossy(to).into() });
+        return Err(ReadingError::Moved { topic: topic.into(), to: String::from_utf8_lossy(to).into() });
     }
     let decoded = if delta::is_delta(&value) {
         let base = last_before(client, topic, (start, offset), |value| !delta::is_delta(value), deadline).await?;
@@ -121,7 +121,7 @@ pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progres
     } else {
         record::decode(&value)
     };
-    let progress = decoded.map_err(|reason| ReadingError::Record { topic: topic.to_owned(), offset, reason })?;
+    let progress = decoded.map_err(|reason| ReadingError::Record { topic: topic.into(), offset, reason })?;
     Ok(Some((progress, headers)))
 }
 
@@ -154,7 +154,7 @@ async fn last_between(
     is_wanted: fn(&[u8]) -> bool,
     deadline: Instant,
 ) -> Result<Option<ConsumedRecord>, ReadingError> {
-    let failed = |source| ReadingError::Client { topic: topic.to_owned(), source };
+    let failed = |source| ReadingError::Client { topic: topic.into(), source };
     let config = ConsumerConfig {
         isolation_level: IsolationLevel::ReadCommitted,
         fetch_max_wait: POLL,
@@ -172,7 +172,7 @@ async fn last_between(
             return Ok(last);
         }
         if Instant::now() >= deadline {
-            return Err(ReadingError::TimedOut { topic: topic.to_owned() });
+            return Err(ReadingError::TimedOut { topic: topic.into() });
         }
     }
 }

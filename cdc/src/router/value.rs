@@ -221,7 +221,7 @@ pub(crate) fn bytea(text: &[u8]) -> Option<Bytes> {
         return None;
     }
     let nibble = |digit: u8| char::from(digit).to_digit(16);
-    digits.chunks_exact(2).map(|pair| u8::try_from(nibble(pair[0])? << 4 | nibble(pair[1])?).ok()).collect()
+    digits.as_chunks().0.iter().map(|&[high, low]| u8::try_from(nibble(high)? << 4 | nibble(low)?).ok()).collect()
 }
 
 fn utf8<'b>(bytes: &'b [u8], field: &'static str) -> Result<&'b str, RouteError> {

@@ -1,6 +1,5 @@
 //! The loop that releases events when they are due, and keeps their status current.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -31,7 +30,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const STATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs until it is dropped, which is safe at any time. Without `schedule.table`, it only warns of a forgotten table.
-pub(crate) fn run(connector: &Connector) -> BoxFuture<'static, Infallible> {
+pub(crate) fn run(connector: &Connector) -> BoxFuture<'static, !> {
     let Some(table) = connector.schedule.table.clone() else { return Box::pin(unconfigured::watch(connector.clone())) };
     let first = Scheduler::new(table, connector.clone());
     connector.status.set_schedule(vec![first.status.clone()]);
@@ -39,7 +38,7 @@ pub(crate) fn run(connector: &Connector) -> BoxFuture<'static, Infallible> {
 }
 
 /// The tables take turns on one connection. The first is `schedule.table`, and the others are found by their comments.
-async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> Infallible {
+async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> ! {
     let (mut connection, mut search_at, mut searched) = (None, Instant::now(), None);
     loop {
         for scheduler in &mut all {

@@ -1,6 +1,5 @@
 //! Finds the tables of scheduled events that `schedule.table` does not name. Without that setting, none is released.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -20,7 +19,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 const UNTRUSTED: &str = "another service owns";
 
 /// Logs such a table once the connector publishes, and then at intervals. It holds no connection in between.
-pub(super) async fn watch(connector: Connector) -> Infallible {
+pub(super) async fn watch(connector: Connector) -> ! {
     while !connector.capture.is_enabled() {
         sleep(STATE_INTERVAL).await;
         if connector.status.not_publishing().is_some() {

@@ -1,7 +1,6 @@
 //! Measures the queue and the event types, records deferred failures and deletes expired ids. It has its own connection,
 //! so it seldom delays a delivery, and it keeps running while the subscription is paused.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +28,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(30);
 const FAILING_EVENTS_MAX: u32 = 20;
 const PRUNED_ROWS_MAX: u64 = 5000;
 
-pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Infallible {
+pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> ! {
     loop {
         let Err(error) = maintain(config, status).await;
         // The session reports the same causes.
@@ -39,7 +38,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
     }
 }
 
-async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
+async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<!> {
     let database = Database::open(config).await?;
     let [mut next_warning, mut active, mut interrupted] = [Instant::now(); 3];
     let activity = || status.update(|status| (status.state, status.delivered, status.sessions));

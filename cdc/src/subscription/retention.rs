@@ -1,7 +1,6 @@
 //! Keeps the events that a subscription has not received: in pillion's broker, and in the outboxes of its process.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use pillion_client::{AdminError, ConfigChange, ConfigOperation, ErrorCode};
@@ -21,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Names the subscription's topics to the broker, also while its database is down.
-pub(super) async fn keep_declaring_topics(config: &SubscriptionConfig) -> Infallible {
+pub(super) async fn keep_declaring_topics(config: &SubscriptionConfig) -> ! {
     loop {
         let delay = match topics::connect(config).await {
             Ok(client) => {

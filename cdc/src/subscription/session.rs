@@ -1,6 +1,5 @@
 //! One session: it lasts while the database connection, the topics and their leaders stay the same.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -52,11 +51,7 @@ struct Session<'a> {
 }
 
 /// Delivers until something fails or changes. It can be dropped at any point.
-pub(super) async fn run(
-    config: &SubscriptionConfig,
-    status: &SubscriptionStatus,
-    history: &mut History,
-) -> Result<Infallible> {
+pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus, history: &mut History) -> Result<!> {
     status.update(|it| it.has_caught_up = false);
     config.senders.require_no_rewind()?;
     let database = &Database::migrate_and_open(config).await?;
@@ -184,7 +179,7 @@ async fn register(
 }
 
 impl Session<'_> {
-    async fn deliver(&self, mut delivery: Delivery<'_>) -> Result<Infallible> {
+    async fn deliver(&self, mut delivery: Delivery<'_>) -> Result<!> {
         let [started, mut flushed, mut active] = [Instant::now(); 3];
         let was_paused = self.status.update(|it| it.state == SubscriptionState::Paused);
         let count = format!("SELECT count(*) FROM {}", self.database.name(""));
@@ -250,7 +245,7 @@ impl Session<'_> {
     }
 
     /// This also notices an unreachable cluster, which the consumer retries without an error.
-    async fn watch_topics(&self, topics: &Topics, findings: &Findings) -> Result<Infallible> {
+    async fn watch_topics(&self, topics: &Topics, findings: &Findings) -> Result<!> {
         let (mut interval, mut last_slow_check) = (CHECK_INTERVAL, Instant::now());
         loop {
             sleep(interval).await;
@@ -272,7 +267,7 @@ impl Session<'_> {
     }
 
     /// The group serves lag monitoring and reveals lost tables. Its failures do not affect delivery.
-    async fn copy_offsets(&self) -> Infallible {
+    async fn copy_offsets(&self) -> ! {
         let group = GroupMetadata::outside(self.config.group());
         let (mut copied, mut copied_at, mut has_warned) = (Vec::new(), Instant::now(), false);
         let mut delay = Duration::ZERO;

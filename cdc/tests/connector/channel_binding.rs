@@ -24,7 +24,7 @@ const SCRAM: &str = "hostssl all relay all scram-sha-256";
 async fn interceptor(encrypted: &Encrypted, passed: usize) -> Result<u16> {
     let key = KeyPair::generate()?;
     let certificate = CertificateParams::new(["localhost".to_owned()])?.signed_by(&key, &encrypted.authority)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pillion_tls::crypto_provider());
     let key = PrivateKeyDer::try_from(key.serialize_der()).map_err(anyhow::Error::msg)?;
     let to_client = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?

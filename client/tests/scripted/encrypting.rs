@@ -7,7 +7,6 @@ use crate::authenticating::{config, refusal};
 use crate::guarded_broker::{GuardedBroker, PASSWORD, Rules, USER};
 use pillion_client::{Client, ClientConfig, ClientError, NewTopic, ProducerConfig, ProducerRecord};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -36,7 +35,7 @@ impl Authority {
 
     pub(crate) fn server(&self, host: &str, wants_certificate: bool) -> Option<Arc<ServerConfig>> {
         let (certificate, key) = self.sign(host);
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(pillion_tls::crypto_provider());
         let builder =
             ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
         let builder = if wants_certificate {

@@ -19,6 +19,7 @@ use tracing_subscriber::prelude::*;
 /// Shut the provider down before the process exits, to export the last spans.
 pub fn init(service: &'static str) -> Result<SdkTracerProvider> {
     // The exporter's HTTP client needs a TLS implementation. This fails only if one is already installed.
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but it builds much faster than aws-lc")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let provider = SdkTracerProvider::builder()
         .with_resource(Resource::builder().with_service_name(service).build())

@@ -55,6 +55,7 @@ pub fn run(name: &'static str, service: impl Future<Output = Result<()>>) -> Res
     // The exporter has a runtime of its own: on the service's, the last flush would wait for itself.
     let exporter_runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     // HTTP clients ask for the process's cryptography when they are made, https or not.
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but it builds much faster than aws-lc")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let Providers { spans, metrics, logs } = {
         let _entered = exporter_runtime.enter();

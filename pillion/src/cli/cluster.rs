@@ -154,7 +154,7 @@ fn variable(name: &str) -> Option<String> {
 }
 
 /// Completes the address of a web console, which may be pasted as a URL.
-pub(super) fn console_address(text: &str) -> Result<String, std::convert::Infallible> {
+pub(super) fn console_address(text: &str) -> Result<String, !> {
     let address = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
     Ok(config::with_port(address.trim_end_matches('/'), 9180))
 }

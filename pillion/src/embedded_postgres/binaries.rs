@@ -50,7 +50,7 @@ pub(crate) enum BinarySource {
 }
 
 impl FromStr for BinarySource {
-    type Err = std::convert::Infallible;
+    type Err = !;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Ok(match text {

@@ -18,7 +18,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::Command;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use pillion_test_kit::{Pillion, Program, http, wait_for};
 use pillion_test_postgres::HeldPort;
 use pillion_tests::cluster::{Cluster, Kind};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
 use serde_json::Value;

@@ -7,7 +7,7 @@ use pillion_test_kit::wait_for;
 use pillion_test_postgres::Server;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::databases::{Databases, count, until_none};
 use crate::deployment::{Deployment, Layout};

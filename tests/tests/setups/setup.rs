@@ -1,7 +1,7 @@
 //! The set-up that a seed draws: server version, table layout, publication, column types, role and source mode.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// How the connector reads the outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

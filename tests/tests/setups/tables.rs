@@ -1,6 +1,6 @@
 //! The outbox table, its partitions or children and its publication, as the SQL that creates and changes them.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::setup::{Generated, Include, Layout, Payload, Publication, Role, Setup, pick};

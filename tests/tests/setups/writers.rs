@@ -3,7 +3,7 @@
 //! A key belongs to one unfinished transaction at a time, as if the application locked its aggregate. Therefore the order
 //! of a key's rows is the same by commit and by sequence number.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_postgres::Client;
 

@@ -15,7 +15,7 @@ use pillion_tests::http;
 use pillion_tests::waiting::{PATIENCE, wait_for};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::producer::{FutureProducer, FutureRecord};
@@ -147,7 +147,7 @@ impl Load {
     async fn topics(&self, mut random: StdRng) -> Result<()> {
         let client = connect(&self.address).await?;
         let admin = client.admin();
-        for number in 0.. {
+        for number in 0..u32::MAX {
             let name = format!("many.{}.{number}", self.round);
             let partitions = *[1, 3, 12, 100, 1000, 10_000].choose(&mut random).unwrap();
             let config = ProducerConfig { compression: Compression::Zstd, ..ProducerConfig::default() };
@@ -176,7 +176,7 @@ impl Load {
         let groups = client.admin().list_groups().await.unwrap_or_default().into_iter().map(|group| group.group_id);
         let old = groups.filter(|group| group.starts_with("group.")).step_by(2).collect();
         self.attempt("group deletions", client.admin().delete_groups(old)).await;
-        for batch in 0.. {
+        for batch in 0..u32::MAX {
             let commits = (0..50).map(|number| {
                 let group = GroupMetadata::outside(format!("group.{}.{batch}.{number}", self.round));
                 let metadata = Some("m".repeat(*[0, 100, 4000].choose(&mut random).unwrap()));
@@ -195,7 +195,7 @@ impl Load {
     /// Starts share groups, each of which leaves the state of all its partitions.
     async fn share_groups(&self) -> Result<()> {
         let client = connect(&self.address).await?;
-        for number in 0.. {
+        for number in 0..u32::MAX {
             let group = format!("group.share.{}.{number}", self.round);
             let working = async {
                 let mut worker = client.share_consumer(&group, vec![JOBS.to_owned()], ConsumerConfig::default())?;
@@ -211,7 +211,7 @@ impl Load {
 
     async fn transactions(&self) -> Result<()> {
         let client = connect(&self.address).await?;
-        for number in 0.. {
+        for number in 0..u32::MAX {
             let id = format!("{}.{number}.{}", self.round, "t".repeat(2000));
             let transacting = async {
                 let transaction = client.transactional_producer(TransactionalConfig::new(id)).await?.begin().await?;
@@ -246,7 +246,7 @@ impl Load {
         });
         let paths: Vec<String> = views.chain(searches).collect();
         loop {
-            let requests = paths.choose_multiple(&mut random, 6).map(|path| {
+            let requests = paths.sample(&mut random, 6).map(|path| {
                 self.attempt("console requests", async move {
                     ensure!(http::request(&self.console, "GET", path, &[], None).await?.status == 200);
                     Ok(())

@@ -22,7 +22,7 @@ use pillion_client::{Client, ClientConfig, NewTopic, ProducerConfig, ProducerRec
 use pillion_tests::http;
 use pillion_tests::waiting::{PATIENCE, wait_for};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::container::Container;
 use crate::ledger::Ledger;

@@ -9,7 +9,7 @@ use pillion_test_kit::Pillion;
 use pillion_test_postgres::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_postgres::Client;
 
 use crate::scene::words;

@@ -24,7 +24,7 @@ const LAYERS: [Layer; 17] = [
         may: &["pillion-wire", "pillion-settings", "pillion-tls", "pillion-trace-context"],
         never: &["pillion-cdc"],
     },
-    Layer { folder: "trace-context", may: &["pillion-settings"], never: &[] },
+    Layer { folder: "trace-context", may: &["pillion-settings", "pillion-tls"], never: &[] },
     Layer {
         folder: "broker",
         may: &["pillion-wire", "pillion-settings", "pillion-tls", "pillion-trace-context"],
@@ -32,7 +32,7 @@ const LAYERS: [Layer; 17] = [
     },
     Layer {
         folder: "backup",
-        may: &["pillion-broker", "pillion-settings", "pillion-trace-context"],
+        may: &["pillion-broker", "pillion-settings", "pillion-tls", "pillion-trace-context"],
         never: &["pillion-cdc"],
     },
     Layer {

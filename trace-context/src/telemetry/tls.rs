@@ -42,7 +42,7 @@ pub(super) fn client_config(settings: &TlsSettings) -> Result<ClientConfig, Tele
         // One certificate of the system that cannot be read is no reason to do without the others.
         None => drop(roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs)),
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pillion_tls::crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| unusable(Path::new("TLS"), error))?

@@ -1,6 +1,5 @@
 //! Spans by HTTP with protobuf: what is sent, what is sent again, and what is dropped.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -63,7 +62,7 @@ impl HttpCollector {
 
 async fn serve<A>(stream: TcpStream, tls: Option<TlsAcceptor>, answer: impl Fn(Request<Incoming>) -> A)
 where
-    A: Future<Output = Result<Response<Full<Bytes>>, Infallible>>,
+    A: Future<Output = Result<Response<Full<Bytes>>, !>>,
 {
     let http = hyper::server::conn::http1::Builder::new();
     // A client that does not trust this collector breaks off.
@@ -81,7 +80,7 @@ async fn answer(
     sender: &mpsc::UnboundedSender<Asked>,
     answers: &[(StatusCode, &'static str)],
     answered: &AtomicUsize,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+) -> Result<Response<Full<Bytes>>, !> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes().to_vec();
     let _ = sender.send(Asked { path: head.uri.to_string(), headers: head.headers, body });
@@ -197,7 +196,7 @@ fn acceptor(certificate: &str, key: &str) -> TlsAcceptor {
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(pillion_tls::crypto_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     TlsAcceptor::from(Arc::new(config.with_no_client_auth().with_single_cert(chain, key).unwrap()))
 }

@@ -3,7 +3,6 @@
 //! Invariant: an answer that depends on a record is inside the record's `Then`, so that it cannot leave before the
 //! record is durable.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use super::record::GroupRecord;
 use crate::accounting::Charge;
 
 /// One thing to do, in the order given.
-pub(crate) type Action = crate::coordinator::runtime::Action<Answer, Persist, Infallible>;
+pub(crate) type Action = crate::coordinator::runtime::Action<Answer, Persist, !>;
 
 /// Records that belong together, and what they wait for.
 #[derive(Debug)]

@@ -46,7 +46,7 @@ impl GroupCoordinator {
     /// A coordinator without shards.
     pub(crate) fn new(limits: GroupLimits) -> Self {
         // Groups want nothing done outside of their partition.
-        let outside = Arc::new(|_: &Arc<HostedShard>, _, effect: std::convert::Infallible| match effect {});
+        let outside = Arc::new(|_: &Arc<HostedShard>, _, effect: !| match effect {});
         Self { shards: Arc::new(Shards::new(limits, outside)), regexes: resolver::RegexResolver::default() }
     }
 

@@ -123,7 +123,7 @@ fn to_wire(value: &TransactionValue) -> TransactionLogValue {
         transaction_timeout_ms: value.timeout_ms,
         transaction_status: value.state.number(),
         // Kafka leaves it out for an id that has begun nothing.
-        transaction_partitions: Some(partitions).filter(|_| value.state != TransactionState::Empty),
+        transaction_partitions: (value.state != TransactionState::Empty).then_some(partitions),
         transaction_last_update_timestamp_ms: value.updated_ms,
         transaction_start_timestamp_ms: value.started_ms,
         client_transaction_version: value.version,

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::model::{HOSTS, Input, Model, Mutation, TIMEOUT_MS, Term};
 use super::table::Id;

@@ -42,7 +42,7 @@ impl Authority {
     ) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(self.0.der().clone()).expect("it is valid");
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::new(pillion_tls::crypto_provider()));
         let builder =
             builder.with_protocol_versions(&[version]).expect("it is supported").with_root_certificates(roots);
         let Some(pem) = identity.map(str::as_bytes) else { return Arc::new(builder.with_no_client_auth()) };

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use pillion_broker::SimulatedDisk;
 use pillion_wire::records::{BatchProducer, Compression, Record};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use uuid::Uuid;
 
 use super::{COMPACTED, EAGER, block_on, overwrite, restore_to_directory, restore_to_disk};

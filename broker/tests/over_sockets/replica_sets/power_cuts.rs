@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use pillion_broker::ReplicaSetCommand;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::replica_sets::set::{Set, TOPIC};
 use crate::support::{History, Load, Producer};

@@ -13,7 +13,7 @@ use pillion_wire::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition,
 use pillion_wire::messages::{OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest};
 use pillion_wire::records::BatchProducer;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::machine::{Machine, batch_now, first_error, produce_all};
 use super::producer::{ID, Identity, add, add_offsets, end_with, find_coordinator, init, read_committed, stable};

@@ -22,7 +22,7 @@ use std::time::Duration;
 use pillion_broker::SimulatedDisk;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::machine::{JOURNAL, Machine, batch_now, produce_all};
 use super::producer::find_coordinator;

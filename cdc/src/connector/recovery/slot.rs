@@ -1,6 +1,5 @@
 //! Examines the old replication slot, and replaces it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use super::error::{RecoveryError, Result};
@@ -167,7 +166,7 @@ async fn has_diverged(attempt: &Attempt<'_>, server: &ServerIdentity, stored: &S
     Ok(attempt.control.slots().await?.value(&query).await?.as_deref() == Some("t"))
 }
 
-async fn name_blockers(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<Infallible> {
+async fn name_blockers(Attempt { connector, control, .. }: &Attempt<'_>) -> Result<!> {
     let query = "select coalesce((select format('process %s of database %s', pid, datname) from pg_stat_activity
         where backend_xid is not null order by age(backend_xid) desc limit 1), 'an entry of pg_prepared_xacts')";
     let mut backoff = Backoff::default();

@@ -100,7 +100,7 @@ impl Failure {
 }
 
 /// Ends the pause once the running attempt has got past `failure`.
-async fn watch_for_recovery(connector: &Connector, failure: &mut Option<Failure>) -> std::convert::Infallible {
+async fn watch_for_recovery(connector: &Connector, failure: &mut Option<Failure>) -> ! {
     let status = &connector.status;
     while let Some(current) = failure {
         sleep(CHECK_INTERVAL).await;

@@ -2,7 +2,6 @@
 //!
 //! Losing the leadership is a clean shutdown and gaining it is a start, as with a standby on the same slot.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -65,7 +64,7 @@ impl PostgresUrl {
 }
 
 /// Notes the slot's position once it exists. From then on, a service beside a follower may write events.
-async fn wait_for_slot(connector: &Connector) -> Infallible {
+async fn wait_for_slot(connector: &Connector) -> ! {
     while connector.source_options.mode != SourceMode::Polling && connector.status.snapshot().confirmed_lsn == Lsn::ZERO
     {
         let query = async { slot_state(&Control::connect(&connector.postgres).await?, &connector.slot).await };

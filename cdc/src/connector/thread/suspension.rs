@@ -3,7 +3,6 @@
 //! Suspending is a clean shutdown and resuming is a start, so the progress record and the slot keep a row from being
 //! lost or repeated, as they do across a restart of the process.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -61,7 +60,7 @@ async fn run_unless_suspended(mut connector: Connector, cancelled: CancellationT
     }
 }
 
-async fn keep_metrics_current(connector: &Connector) -> Infallible {
+async fn keep_metrics_current(connector: &Connector) -> ! {
     loop {
         refresh_slot_status(connector).await;
         tokio::time::sleep(REFRESH_INTERVAL).await;

@@ -169,8 +169,8 @@ impl Control {
         let mut control = if url.may_use_tls() {
             let failed = |reason| ControlError::Tls { url: url.to_string(), reason };
             let mut tls = MakeRustlsConnect::new(url.tls().client_config().map_err(|it| failed(causes::text(&it)))?);
-            let tls = MakeTlsConnect::<PasswordGuard<PlainSocket>>::make_tls_connect(&mut tls, &url.host());
-            open(url, socket, PasswordGuard::new(tls.map_err(|error| failed(error.to_string()))?, url)).await?
+            let Ok(tls) = MakeTlsConnect::<PasswordGuard<PlainSocket>>::make_tls_connect(&mut tls, &url.host());
+            open(url, socket, PasswordGuard::new(tls, url)).await?
         } else {
             open(url, socket, NoTls).await?
         };

@@ -2,13 +2,12 @@
 //! proof that no server takes.
 
 use rustls::pki_types::CertificateDer;
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
 
 /// The hash of a certificate by that of its own signature, where MD5 and SHA-1 count as SHA-256 (RFC 5929, 4.1); None
 /// for signatures that have none, such as Ed25519.
 pub(crate) fn end_point(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    let signature = Certificate::from_der(certificate).ok()?.signature_algorithm.oid.to_string();
+    let (_, certificate_fields) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let signature = certificate_fields.signature_algorithm.algorithm.to_id_string();
     let algorithm = match signature.as_str() {
         // RSA with MD5, SHA-1 and SHA-256; ECDSA with SHA-1 and SHA-256 (RFC 8017, A.2.4; RFC 5758, 3.2).
         "1.2.840.113549.1.1.4"

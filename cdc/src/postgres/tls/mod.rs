@@ -16,7 +16,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use pillion_tls::{KeyStore, Source, Store, Trust, TrustStore, Verifier, identity};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -75,7 +74,7 @@ impl TlsSettings {
     }
 
     fn config_with_certificates(&self) -> Result<ClientConfig, TlsError> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(pillion_tls::crypto_provider()))
             .with_protocol_versions(&self.protocol_versions())
             .map_err(|source| TlsError::Rustls { context: "TLS cannot be set up", source })?;
         let builder = self.verifier()?.install(builder);

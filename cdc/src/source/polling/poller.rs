@@ -6,7 +6,6 @@
 //! [`super::window`]): prune the outbox. With `polling.transaction.column` and an index on that column, only new rows
 //! are read. A look is never followed by the next one before thrice the time that its reading took.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,7 +124,7 @@ impl Poller {
         }
     }
 
-    async fn windows(&mut self, resumed: Resumed) -> Result<Infallible, Stopped> {
+    async fn windows(&mut self, resumed: Resumed) -> Result<!, Stopped> {
         let status = self.options.status.clone();
         status.source().begin_poll();
         let (mut seen, mut number, mut tables) = self.resume(resumed).await?;

@@ -11,7 +11,6 @@ mod table_watch;
 mod visibility;
 mod watchdog;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -385,8 +384,8 @@ async fn source_name(control: &Control, config: &ConnectorConfig) -> Result<Sour
     Ok(SourceName { system_id: server.system_id, slot: config.slot.clone() })
 }
 
-async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> Infallible {
-    let Some(leadership) = leadership else { return std::future::pending().await };
+async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> ! {
+    let Some(leadership) = leadership else { std::future::pending::<!>().await };
     loop {
         leadership.evict_predecessors(control).await;
         tokio::time::sleep(EVICTION_INTERVAL).await;

@@ -1,6 +1,5 @@
 //! The queries that show whether a slot's stream has stalled, and why.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::handle::Connector;
@@ -35,7 +34,7 @@ pub(super) async fn explain(control: &Control, status: &Status, walsender_pid: i
 }
 
 /// Follows the progress of the client that holds the slot, which may be frozen or not be a connector at all.
-pub(super) async fn follow_holder(control: &Control, connector: &Connector) -> Result<Infallible, ControlError> {
+pub(super) async fn follow_holder(control: &Control, connector: &Connector) -> Result<!, ControlError> {
     loop {
         if let Some(slot) = preflight::slot_state(control, &connector.slot).await? {
             let server = control.server_lsn().await?;

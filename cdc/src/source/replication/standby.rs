@@ -1,6 +1,5 @@
 //! Checks that the client which holds a standby's slot publishes to the standby's cluster.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use crate::config::{ConnectorConfig, Delivery};
@@ -13,7 +12,7 @@ use crate::publish::inspection;
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Records in the status whether the slot's changes go elsewhere.
-pub(super) async fn watch_holder(control: &Control, connector: &Connector) -> Result<Infallible, ControlError> {
+pub(super) async fn watch_holder(control: &Control, connector: &Connector) -> Result<!, ControlError> {
     let first = confirmed(control, connector).await?;
     let mut previous = first;
     let mut verified = first;

@@ -23,7 +23,7 @@
 mod rows;
 mod service;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

@@ -101,9 +101,9 @@ fn arbitrary_members(equal: bool) -> impl Strategy<Value = Vec<Member>> {
     let member = (topics, claims, -1..4_i32, any::<bool>());
     prop::collection::vec(member, 1..7).prop_map(move |members| {
         let first = members[0].0.clone();
-        let build = |(index, (topics, owned, generation, fixed))| Member {
+        let build = |(index, (topics, owned, generation, fixed)): (_, (_, _, _, bool))| Member {
             id: format!("m{index}"),
-            instance_id: Some(format!("i{index}")).filter(|_| fixed),
+            instance_id: fixed.then(|| format!("i{index}")),
             topics: if equal { first.clone() } else { topics },
             owned,
             generation,

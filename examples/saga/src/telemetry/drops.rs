@@ -61,7 +61,7 @@ impl SpanProcessor for Counted<BatchSpanProcessor> {
             return;
         }
         let Counts { queue_max, queued, dropped, .. } = &*self.counts;
-        if queued.fetch_update(Relaxed, Relaxed, |queued| (queued < *queue_max).then_some(queued + 1)).is_ok() {
+        if queued.try_update(Relaxed, Relaxed, |queued| (queued < *queue_max).then_some(queued + 1)).is_ok() {
             self.inner.on_end(span);
         } else {
             // Nothing is logged here, in the middle of the subscriber's own work.

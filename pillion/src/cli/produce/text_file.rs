@@ -63,7 +63,7 @@ impl TextFile {
 }
 
 fn format_problem(first_line: &[u8]) -> Option<&'static str> {
-    let units = || first_line.chunks_exact(2).take(8);
+    let units = || first_line.as_chunks::<2>().0.iter().take(8);
     let is_text = |byte: u8| byte >= b' ' || byte.is_ascii_whitespace();
     let is_wide = |zero: usize| units().len() >= 2 && units().all(|unit| unit[zero] == 0 && is_text(unit[1 - zero]));
     match first_line {

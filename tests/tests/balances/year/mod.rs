@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail, ensure};
 use pillion_test_kit::Pillion;
 use pillion_test_postgres::HeldPort;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use crate::databases::until_caught_up;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use pillion_test_kit::Pillion;
 use pillion_test_postgres::Server;
-use rand::Rng;
+use rand::RngExt;
 
 use super::service::ROLES;
 use super::{Year, command, configured};

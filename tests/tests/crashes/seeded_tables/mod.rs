@@ -20,7 +20,7 @@ use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::history::History;
 use self::topics::Topics;

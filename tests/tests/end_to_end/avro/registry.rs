@@ -41,7 +41,7 @@ impl Registry {
         let certificate = NamedTempFile::new()?;
         std::fs::write(&certificate, identity.cert.pem())?;
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-        let config = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        let config = ServerConfig::builder_with_provider(pillion_tls::crypto_provider().into())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![identity.cert.der().clone()], key)?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use pillion_test_kit::{PATIENCE, Pillion, Program, http, logged_address, wait_for};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio_postgres::Client;

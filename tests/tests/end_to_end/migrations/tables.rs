@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 pub(super) const PLAIN: [&str; 2] = ["accounts", "items"];

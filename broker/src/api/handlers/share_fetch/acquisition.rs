@@ -184,7 +184,7 @@ impl Acquisition {
         place.has_state = position != Position::Uninitialized;
         let is_at_end =
             matches!(&position, Position::Offsets(offsets) if offsets.start >= readable_end(partition, self.isolation));
-        Ok(Some(position).filter(|_| !is_at_end))
+        Ok((!is_at_end).then_some(position))
     }
 
     fn refuse(&mut self, index: usize, refusal: Refusal, round: &mut Round) {

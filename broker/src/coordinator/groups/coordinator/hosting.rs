@@ -1,6 +1,5 @@
 //! A group shard as its host sees it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -47,7 +46,7 @@ impl Shard for GroupShard {
     type Limits = GroupLimits;
     type Answer = Answer;
     type Persist = Persist;
-    type Effect = Infallible;
+    type Effect = !;
 
     /// `offsets.retention.check.interval.ms`, Kafka's default.
     const LOOK_THROUGH: Duration = Duration::from_secs(600);
@@ -63,7 +62,7 @@ impl Shard for GroupShard {
         let Some(key) = &record.key else { return Ok(()) };
         match record_codec::decode(key, record.value.as_ref()) {
             Ok(DecodedRecord::Known(known)) => {
-                let producer_id = Some(batch.producer_id).filter(|_| batch.is_transactional());
+                let producer_id = batch.is_transactional().then_some(batch.producer_id);
                 self.replay(known, record.offset, producer_id, now);
                 Ok(())
             }

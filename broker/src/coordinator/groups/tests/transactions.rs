@@ -98,7 +98,7 @@ fn what_is_pending_is_so_after_a_restart_and_ends_with_the_marker() {
         assert_eq!(harness.committed(), None);
         assert!(harness.shard.is_pending(GROUP, "orders", 0));
         harness.end_transaction(1, is_committed);
-        let expected = Some(7).filter(|_| is_committed);
+        let expected = is_committed.then_some(7);
         assert_eq!(harness.committed(), expected);
         harness.restart();
         assert_eq!(harness.committed(), expected);
@@ -115,7 +115,7 @@ fn a_marker_told_of_before_the_records_in_front_of_it_ends_their_transaction_all
         harness.end_transaction(1, is_committed);
         harness.flush();
         assert_eq!(results(&mut harness, waiter), CONFIRMED);
-        assert_eq!(harness.committed(), Some(7).filter(|_| is_committed));
+        assert_eq!(harness.committed(), is_committed.then_some(7));
         assert!(!harness.shard.is_pending(GROUP, "orders", 0));
         harness.commit_in_transaction(1, 8);
         harness.flush();

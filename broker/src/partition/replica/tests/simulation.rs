@@ -6,7 +6,7 @@ use bytes::Bytes;
 use pillion_wire::records::{BatchHeader, read_marker};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::node::{Link, Node, Role, batch, batches_of, config, values};
 use crate::partition::{FollowerSession, LeaderPhase, ReplicaError, ReplicaLog};

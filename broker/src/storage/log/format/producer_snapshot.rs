@@ -91,10 +91,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<ProducerSnapshotEntry>, FormatE
     if count < 0 || expected != found {
         return Err(FormatError::Length { expected, found });
     }
-    Ok(entries.chunks_exact(ENTRY_BYTES).map(decode_entry).collect())
+    Ok(entries.as_chunks().0.iter().map(decode_entry).collect())
 }
 
-fn decode_entry(entry: &[u8]) -> ProducerSnapshotEntry {
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> ProducerSnapshotEntry {
     ProducerSnapshotEntry {
         producer_id: i64::from_be_bytes(field(entry, 0)),
         producer_epoch: i16::from_be_bytes(field(entry, 8)),

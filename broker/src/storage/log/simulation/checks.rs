@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use pillion_wire::records::Record;
-use rand::Rng;
+use rand::RngExt;
 
 use super::model::Fate;
 use super::operations::pick;

@@ -2,7 +2,7 @@
 //! of them tells the whole story.
 
 use pillion_wire::records::Compression;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use crate::storage::log::LogConfig;

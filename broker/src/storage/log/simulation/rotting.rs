@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use pillion_wire::records::{BatchHeader, HEADER_BYTES};
-use rand::Rng;
+use rand::RngExt;
 
 use super::broker::{DIRECTORY, SimulatedBroker};
 use super::operations::pick;

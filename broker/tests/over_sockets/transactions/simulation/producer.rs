@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pillion_wire::messages::{EndTxnRequest, ProduceRequest};
 use pillion_wire::{ErrorCode, Request};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
@@ -79,7 +79,7 @@ impl Producer {
 
     fn begin(&mut self, link: &Link<'_>, identity: Identity, model: &mut Model, random: &mut StdRng) -> Option<()> {
         let count = random.random_range(1..=3);
-        let mut partitions: Vec<_> = PARTITIONS.choose_multiple(random, count).copied().collect();
+        let mut partitions: Vec<_> = PARTITIONS.sample(random, count).copied().collect();
         partitions.sort_unstable();
         let number = model.begin(self.id, &partitions);
         trace!("{} as {identity:?} begins {number} in {partitions:?}", self.id);

@@ -34,6 +34,7 @@ const ORDERS: [(&str, i64, &str); 3] = [
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn main() -> Result<()> {
     // The workspace builds its HTTP client without one; only a second installation would fail.
+    #[expect(deprecated, reason = "ring lacks post-quantum key exchange, but it builds much faster than aws-lc")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let shop = HttpClient::new(&variable("SHOP_URL", "http://127.0.0.1:8080".to_owned())?)?;
     let mut placed = Vec::new();

@@ -115,7 +115,7 @@ impl Client {
     fn heartbeat(&self) -> MemberHeartbeat {
         MemberHeartbeat {
             epoch: self.epoch,
-            instance_id: Some(Arc::clone(&self.instance_id)).filter(|_| self.protocol == Protocol::Static),
+            instance_id: (self.protocol == Protocol::Static).then(|| Arc::clone(&self.instance_id)),
             topics: Some(self.topics.iter().copied().map(Arc::from).collect()),
             owned: Some(self.owned.iter().copied().collect()),
             ..joining(&self.member_id)
