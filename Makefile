@@ -15,8 +15,7 @@ update = cmp -s $(1) $(2) || cp $(1) $(2)
 
 BENCH = $(BUILD)/release/pillion-bench
 
-# A Python that has `websockets`: Debian's own, as a rule.
-BROWSER_PYTHON ?= $(or $(shell for python in python3 /usr/bin/python3; do $$python -c 'import websockets' 2>/dev/null && echo $$python && break; done),python3)
+BROWSER_PYTHON = $(BUILD)/browser/bin/python
 
 .DEFAULT_GOAL := help
 
@@ -302,8 +301,10 @@ trace-tests: ## Read the traces of the demo and of examples/polyglot-saga back f
 	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
 	$(call with,jaeger) python3 -B tests/tracing/polyglot_saga.py $(BUILD)/debug/pillion
 
-browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
+browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium and psql; ONLY=name of a check, PICTURES=directory
 	$(build-debug)
+	python3 -m venv $(BUILD)/browser
+	$(BROWSER_PYTHON) -m pip install --quiet --requirement tests/browser/requirements.txt
 	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
 	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
 	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))

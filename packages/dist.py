@@ -123,7 +123,7 @@ def wheel(release: Release) -> Files:
         ("License-Expression", "Apache-2.0"),
         ("License-File", "LICENSE"),
         ("Classifier", "Framework :: Pytest"),
-        ("Requires-Python", ">=3.9"),
+        ("Requires-Python", ">=3.15"),
         ("Description-Content-Type", "text/markdown"),
     )
     layout = [("Wheel-Version", "1.0"), ("Generator", "pillion"), ("Root-Is-Purelib", "false")]
@@ -156,7 +156,7 @@ def npm(release: Release) -> Files:
     native: dict[str, object] = {"os": [system], "cpu": [cpu], "preferUnplugged": True}
     if system == "linux" and platform.minimum:
         native["libc"] = ["glibc"]
-    main: dict[str, object] = {"bin": {"pillion": "pillion.sh"}, "main": "index.js", "engines": {"node": ">=18"}}
+    main: dict[str, object] = {"bin": {"pillion": "pillion.sh"}, "main": "index.js", "engines": {"node": ">=26"}}
     # Outside a scope that the publisher owns, a dependency would make npm download whatever a stranger has published.
     if release.npm_scope:
         suffixes = ("linux-x64", "linux-arm64", "darwin-x64", "darwin-arm64")

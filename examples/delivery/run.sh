@@ -11,7 +11,7 @@ address=${1:-}
 
 if [[ ! -x $built/delivery/bin/python ]]; then
   python3 -m venv "$built/delivery"
-  "$built/delivery/bin/pip" install --quiet --disable-pip-version-check confluent-kafka==2.16.1
+  "$built/delivery/bin/pip" install --quiet --disable-pip-version-check confluent-kafka==2.16.2
 fi
 
 if [[ -z $address ]]; then

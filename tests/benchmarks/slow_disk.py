@@ -101,7 +101,7 @@ def slower_syncs(folder, delay_ms):
     """Delays the syncs of the processes that are started in this context."""
     if delay_ms:
         source, library = Path(__file__).with_name("slow_sync.c"), folder / "slow_sync.so"
-        run(["cc", "-shared", "-fPIC", f"-DDELAY_NS={delay_ms * 1_000_000}", "-o", library, source])
+        run(["cc", "-std=c23", "-shared", "-fPIC", f"-DDELAY_NS={delay_ms * 1_000_000}", "-o", library, source])
         os.environ["LD_PRELOAD"] = str(library)
     yield
     os.environ.pop("LD_PRELOAD", None)

@@ -3,10 +3,10 @@
 #include <dlfcn.h>
 #include <time.h>
 
-#define DELAYED(name)                                              \
-    int name(int file) {                                           \
-        nanosleep(&(struct timespec){.tv_nsec = DELAY_NS}, NULL);  \
-        return ((int (*)(int))dlsym(RTLD_NEXT, #name))(file);      \
+#define DELAYED(name)                                                \
+    int name(int file) {                                             \
+        nanosleep(&(struct timespec){.tv_nsec = DELAY_NS}, nullptr); \
+        return ((int (*)(int))dlsym(RTLD_NEXT, #name))(file);        \
     }
 
 DELAYED(fsync)

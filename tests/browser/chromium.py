@@ -30,7 +30,7 @@ class Chromium:
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="pillion-browser-"))
         program = next(filter(None, map(shutil.which, ["chromium", "chromium-browser", "google-chrome"])), None)
         if program is None:
-            raise SystemExit("chromium is not installed: apt-get install chromium python3-websockets")
+            raise SystemExit("chromium is not installed: apt-get install chromium")
         command = [program, *FLAGS, f"--user-data-dir={self.directory}", "about:blank"]
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         port = self.directory / "DevToolsActivePort"

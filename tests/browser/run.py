@@ -2,7 +2,7 @@
 
     python3 tests/browser/run.py target/debug/pillion [--pictures DIRECTORY] [--only NAME]
 
-Needs chromium and python3-websockets; `pillion dev` in it needs PostgreSQL's programs and psql.
+Needs chromium and the packages in requirements.txt; `pillion dev` in it needs PostgreSQL's programs and psql.
 """
 
 import argparse

@@ -2,7 +2,7 @@
 
     python3 tests/browser/shop.py target/debug/pillion [--pictures DIRECTORY]
 
-Needs chromium, python3-websockets, PostgreSQL, and the `shop` binary next to pillion.
+Needs chromium, the packages in requirements.txt, PostgreSQL, and the `shop` binary next to pillion.
 """
 
 import argparse

@@ -44,7 +44,7 @@ class Server:
         for name in ("template0", "template1"):
             self.query(f"ALTER DATABASE {name} IS_TEMPLATE false; DROP DATABASE {name};")
 
-    def follow(self, primary: "Server") -> None:
+    def follow(self, primary: Server) -> None:
         """Replaces the data of this stopped server with a base backup of the primary, and starts it as a standby."""
         self._empty()
         skipped = " ".join(f"--exclude='{name}'" for name in ("postmaster.*", "pg_replslot/*", "pg_dynshmem/*"))

@@ -110,7 +110,7 @@ class Member:
             connection.request("GET", path)
             response = connection.getresponse()
             return response.read() if response.status == 200 else None
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         finally:
             connection.close()

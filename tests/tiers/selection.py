@@ -31,7 +31,7 @@ class Suite(NamedTuple):
     external: set[Test]
 
     @classmethod
-    def of(cls, is_ignored: dict[Test, bool], slow: set[Test]) -> "Suite":
+    def of(cls, is_ignored: dict[Test, bool], slow: set[Test]) -> Suite:
         refuse(slow - is_ignored.keys(), f"{SLOW_LIST} lists tests that do not exist. Rename or remove them")
         root_tests = {test for test in is_ignored if test.needs_root}
         refuse(root_tests - slow, f"The short tier must not need root. Add these tests to {SLOW_LIST}")

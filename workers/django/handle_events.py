@@ -24,7 +24,7 @@ from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any
+from typing import Any, Self
 
 from django.conf import settings
 from django.core import mail
@@ -50,7 +50,7 @@ Handler = Callable[[Event], object]
 Failure = tuple[int, str, int]  # An event's number, the error, and the attempt's id.
 HANDLERS: dict[str, Handler] = {}  # Further handlers, in addition to those of the setting.
 log = logging.getLogger(__name__)
-_worker: ContextVar["Worker | None"] = ContextVar("worker", default=None)  # A worker sets this in its threads.
+_worker: ContextVar[Worker | None] = ContextVar("worker", default=None)  # A worker sets this in its threads.
 
 
 def emit(aggregate: str, key: object, event_type: str, payload: object, *, using: str | None = None) -> None:
@@ -182,7 +182,7 @@ class Worker:
         self._error: BaseException | None = None
         self._watchdog = _Watchdog()
 
-    def start(self) -> "Worker":
+    def start(self) -> Self:
         """Returns once the worker has reached its database, or after five seconds. It keeps trying either way."""
         if self._process_id is not None:
             raise RuntimeError("a worker can be started only once")
@@ -198,7 +198,7 @@ class Worker:
         if self._process_id == os.getpid():
             self.done.result()
 
-    def __enter__(self) -> "Worker":  # noqa: PYI034 (Python 3.10 has no Self.)
+    def __enter__(self) -> Self:
         return self.start()
 
     def __exit__(self, *_: object) -> None:
@@ -279,7 +279,7 @@ class Worker:
             if overdue and thread.is_alive():
                 self._abandon(overdue.result)
 
-    def _submit_until_overdue(self, attempts: "queue.SimpleQueue[_Attempt | None]") -> "_Attempt | None":
+    def _submit_until_overdue(self, attempts: queue.SimpleQueue[_Attempt | None]) -> _Attempt | None:
         """Returns the first attempt that does not end in time, or None after a stop."""
         was_idle = False
         while self._stop_at == math.inf:
@@ -378,7 +378,7 @@ class _Watchdog:
             self._is_armed = False
 
 
-def _run_attempts(attempts: "queue.SimpleQueue[_Attempt | None]") -> None:
+def _run_attempts(attempts: queue.SimpleQueue[_Attempt | None]) -> None:
     while attempt := attempts.get():
         using = attempt.worker.using
         try:

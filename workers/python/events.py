@@ -24,7 +24,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any
+from typing import Any, Self
 from weakref import WeakKeyDictionary
 
 import psycopg
@@ -175,7 +175,7 @@ class Worker:
         self._watchdog = _Watchdog()
         self._lent_thread: _HandlerThread | None = None
 
-    def start(self) -> "Worker":
+    def start(self) -> Self:
         """Returns once the worker has reached its database, or after five seconds. It keeps trying either way."""
         if self._process_id is not None:
             raise RuntimeError("a worker can be started only once")
@@ -191,7 +191,7 @@ class Worker:
         if self._process_id == os.getpid():
             self.done.result()
 
-    def __enter__(self) -> "Worker":  # noqa: PYI034 (Python 3.10 has no Self.)
+    def __enter__(self) -> Self:
         return self.start()
 
     def __exit__(self, *_: object) -> None:
@@ -267,7 +267,7 @@ class Worker:
                 self._wake.set()
             _send_heartbeat_if_due(db, self.handlers)
 
-    def _run_slot(self, thread: "_HandlerThread | None") -> None:
+    def _run_slot(self, thread: _HandlerThread | None) -> None:
         """Handles one event after another. The handlers run in another thread, so that this one can time them."""
         failures: list[Failure] = []  # This outlasts a lost connection.
         handler_thread = thread or _HandlerThread()
@@ -305,7 +305,7 @@ class Worker:
         wait([aborted] if aborted else [], 0.5)
         handler_thread.close()
 
-    def _wait_for(self, result: Future[bool], attempt: "_Attempt") -> bool:
+    def _wait_for(self, result: Future[bool], attempt: _Attempt) -> bool:
         """Returns whether the attempt has ended in time."""
         while not wait([result], 0.1).done:
             if time.monotonic() >= min(attempt.deadline, self._stop_at):
