@@ -1,17 +1,17 @@
 # The three services. The build context is the folder `examples`, and compose.yaml adds the context `workers`.
 
-FROM maven:3.9-eclipse-temurin-17 AS orders-build
+FROM maven:3.10-eclipse-temurin-25 AS orders-build
 WORKDIR /app
 COPY polyglot-saga/orders .
 RUN --mount=type=cache,target=/maven mvn -Dmaven.repo.local=/maven --batch-mode --quiet --activate-profiles agent package
 
-FROM eclipse-temurin:17-jre AS orders
+FROM eclipse-temurin:25-jre AS orders
 WORKDIR /app
 COPY --from=orders-build /app/target/*.jar ./
 USER 10001
 CMD ["java", "-javaagent:opentelemetry-javaagent.jar", "-XX:TieredStopAtLevel=1", "-jar", "orders.jar"]
 
-FROM node:22-slim AS inventory
+FROM node:26-slim AS inventory
 WORKDIR /app
 COPY polyglot-saga/inventory/package.json .
 RUN npm install --ignore-scripts --no-audit --no-fund
@@ -20,7 +20,7 @@ COPY --chown=10001 polyglot-saga/inventory/service.mjs ./
 USER 10001
 CMD ["node", "--require", "@opentelemetry/auto-instrumentations-node/register", "service.mjs"]
 
-FROM python:3.11-slim AS payments
+FROM python:3.15-slim AS payments
 WORKDIR /app
 COPY sql-saga/requirements.txt .
 RUN pip install --no-cache-dir --requirement requirements.txt

@@ -84,13 +84,13 @@ java_build() { # java_build POM OPTIONS...: `sources` to $home/classes, the libr
     >"$home/maven.log" 2>&1 || { cat "$home/maven.log" >&2; return 1; }
   # -parameters: Spring finds beans by the names of arguments.
   find "${sources[@]}" -name '*.java' -exec \
-    javac --release 17 -parameters -cp "$home/libraries/*" -d "$home/classes" {} +
+    javac --release 25 -parameters -cp "$home/libraries/*" -d "$home/classes" {} +
   stamp "$home/stamp" "$1" "${sources[@]}"
 }
 
 node_client() { # node_client FOLDER
   has node npm || return 1
-  local home=$built/js/$1 node
+  local home=$built/js/$1
   mkdir -p "$home"
   cp "$here"/js/*.mjs "$built/js"
   cp "$here/js/$1"/* "$home"
@@ -103,10 +103,7 @@ node_client() { # node_client FOLDER
     }
     stamp "$home/stamp" "$home/package.json"
   fi
-  node=node
-  # A client may want a newer Node.js than the one installed, and then brings it.
-  [[ ! -x $home/node_modules/node/bin/node ]] || node=$home/node_modules/node/bin/node
-  words=("$node" "$home/main.mjs")
+  words=(node "$home/main.mjs")
 }
 
 client() {

@@ -39,7 +39,7 @@ cd "$work"
   [[ ! -f pom.xml ]] || mvn --batch-mode --quiet dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=libs
   # With -mod=mod, Go derives the indirect requirements and go.sum from the pinned ones.
   case $name in
-    debezium) javac --release 17 -cp 'libs/*' -d classes ./*.java ;;
+    debezium) javac --release 25 -cp 'libs/*' -d classes ./*.java ;;
     registry) tar -xzf libs/*.tar.gz && rm -r libs ;;
     jaeger) CGO_ENABLED=0 go build -mod=mod -ldflags '-s -w' -o jaeger github.com/jaegertracing/jaeger/cmd/jaeger ;;
     collector) CGO_ENABLED=0 go build -mod=mod -ldflags '-s -w' -o collector . ;;

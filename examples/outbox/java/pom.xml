@@ -8,8 +8,8 @@
   <version>0</version>
 
   <properties>
-    <spring-boot.version>4.1.2</spring-boot.version>
-    <maven.compiler.release>17</maven.compiler.release>
+    <spring-boot.version>4.2.1</spring-boot.version>
+    <maven.compiler.release>25</maven.compiler.release>
     <!-- Spring finds properties by the names of arguments. -->
     <maven.compiler.parameters>true</maven.compiler.parameters>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -53,12 +53,12 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.14.0</version>
+        <version>3.16.0</version>
       </plugin>
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <configuration>
           <outputDirectory>${built}/libraries</outputDirectory>
           <includeScope>runtime</includeScope>

@@ -17,7 +17,7 @@ cd "$4"
 jar() {
   local name=${1#*:}
   local path=$built/${name/:/-}.jar
-  [[ -f $path ]] || mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+  [[ -f $path ]] || mvn --batch-mode --quiet org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
     "-Dartifact=$1" "-DoutputDirectory=$built" >&2 || return
   echo "$path"
 }
@@ -29,7 +29,7 @@ python | django)
     flock 9
     [[ -x $venv/bin/pip ]] || python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
-      ${libraries:+"SQLAlchemy[asyncio]==2.1.10" asyncpg psycopg2-binary} \
+      ${libraries:+"SQLAlchemy[asyncio]==2.1.11" asyncpg psycopg2-binary} \
       --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary,pool]' >&2
   ) 9>"$built/lock"
   words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$file")
@@ -39,12 +39,12 @@ node)
   if [[ -n $traced ]]; then
     cp "$examples"/polyglot-saga/inventory/package.json .
     cp "$examples"/polyglot-saga/inventory/service.mjs inventory.mjs
-    "${install[@]}" @types/pg@8 @types/node@20 typescript@5 >&2
+    "${install[@]}" @types/pg@8 @types/node@26 typescript@7 >&2
     node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext worker.mjs worker.d.mts inventory.mjs "$file" >&2
     words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$file")
   elif [[ -n $libraries ]]; then
     cp "$examples"/outbox/prisma/{package.json,prisma.config.mjs} .
-    "${install[@]}" pg@8.23.1 typeorm@0.3 >&2
+    "${install[@]}" pg@8.23.1 typeorm@1 >&2
     DATABASE_URL=postgresql://unused node_modules/.bin/prisma generate >&2
     words=(node "$file")
   else
@@ -60,7 +60,7 @@ go)
   ;;
 java)
   classpath=$PWD
-  for artifact in org.postgresql:postgresql:42.7.7 io.opentelemetry:opentelemetry-{api,context,common}:1.68.0; do
+  for artifact in org.postgresql:postgresql:42.7.15 io.opentelemetry:opentelemetry-{api,context,common}:1.69.1; do
     classpath+=:$(jar "$artifact")
   done
   javac -Xlint:all -Werror -cp "$classpath" pillion/Events.java "$file"

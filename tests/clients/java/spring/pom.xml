@@ -8,7 +8,7 @@
   <version>0</version>
 
   <properties>
-    <spring-boot.version>4.1.2</spring-boot.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
     <libraries>target/libraries</libraries>
   </properties>
 
@@ -36,7 +36,7 @@
       <plugin>
         <groupId>org.apache.maven.plugins</groupId>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <configuration>
           <outputDirectory>${libraries}</outputDirectory>
           <includeScope>runtime</includeScope>
