@@ -31,6 +31,7 @@ jobs:
       NPM_SCOPE: ${{ vars.NPM_SCOPE }}
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       - name: Build on Debian 12
         # The tests and the figures are from its glibc, and the images take their libraries from it.
         if: runner.os == 'Linux'
@@ -43,8 +44,6 @@ jobs:
         run: |
           brew install postgresql@17
           echo "$(brew --prefix postgresql@17)/bin" >> "$GITHUB_PATH"
-          rustup toolchain install 1.95 --profile minimal
-          rustup default 1.95
           cargo build --release --locked --package pillion
       - name: The version matches the tag
         if: github.event_name == 'push'
@@ -71,6 +70,7 @@ jobs:
       MACHINE: ${{ matrix.machine }}
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v4
         with:
           name: ${{ matrix.machine }}-unknown-linux-gnu

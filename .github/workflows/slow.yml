@@ -38,14 +38,11 @@ jobs:
     timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      - uses: ./.github/actions/languages
       # The targets install rclone, etcd and pg_upgrade with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # The runner has a browser.
-      - if: matrix.make == 'browser-tests'
-        run: sudo apt-get update && sudo apt-get install --yes python3-websockets
       - if: contains(matrix.make, 'target/release')
         run: make build
       # As root, so that test-needs installs what is missing, and tests can mount file systems and create cgroups.
@@ -57,6 +54,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/languages
       # The runner has Docker, kind and kubectl. This is the oldest Helm that reads a project's file.
       - uses: azure/setup-helm@v4
         with:
