@@ -32,17 +32,24 @@ pub struct Program {
     listeners: Vec<JoinHandle<()>>,
 }
 
-/// Where a built program is: beside the caller, or beside the tests' own folder. `cargo test --workspace` builds what has tests; programs
-/// of other packages are built by `make test` before.
+/// The directory of the profile that `executable` was built with, such as `target/debug`.
+fn profile_directory(executable: &Path) -> Option<&Path> {
+    let directory = executable.parent()?;
+    match directory.file_name()?.to_str() {
+        // Cargo builds a test in `build/PACKAGE/HASH/out`.
+        Some("out") => directory.ancestors().nth(4),
+        Some("examples") => directory.parent(),
+        _ => Some(directory),
+    }
+}
+
+/// Returns the path of a program that was built with the caller's profile. `make test` builds the programs first.
 ///
 /// # Errors
 /// When it has not been built, or is older than one of its sources.
 pub fn path(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe()?;
-    let folder = own.parent().context("a program is in a folder")?;
-    let is_inner = folder.ends_with("deps") || folder.ends_with("examples");
-    let folder = if is_inner { folder.parent().context("that folder is in a folder")? } else { folder };
-    let program = folder.join(name);
+    let program = profile_directory(&own).context("this program is not in Cargo's target directory")?.join(name);
     ensure!(program.is_file(), "{} is not built: {BUILD_ADVICE}", program.display());
     // Under nextest every test is a process, which would check again. The test script has just built everything.
     if ["NEXTEST_RUN_ID", "TEST_PROGRAMS_BUILT"].iter().all(|name| std::env::var_os(name).is_some()) {

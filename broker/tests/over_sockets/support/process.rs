@@ -80,9 +80,9 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// Cargo puts examples beside the directory of this test.
+/// Cargo builds a test in `build/PACKAGE/HASH/out` and an example in `examples`, both in the profile's directory.
 fn example() -> PathBuf {
     let test = std::env::current_exe().expect("a process has an executable");
-    let profile = test.parent().and_then(Path::parent).expect("tests are built two directories down");
+    let profile = test.ancestors().nth(5).expect("a test is in Cargo's target directory");
     profile.join("examples").join("serve")
 }
