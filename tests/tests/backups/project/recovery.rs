@@ -57,12 +57,12 @@ async fn an_update_from_before_the_gap_does_not_cost_the_order_of_commits() -> R
     let project = Project::new("track_commit_timestamp=on", "").await?;
     let running = project.run_with_history().await?;
     project.execute("UPDATE pillion.outbox SET type = type WHERE payload = '1'").await?;
-    // A horizon is stored with the next event.
+    // A horizon is stored with the next event, before its witnesses. Pruning stores its own count in another header.
     let sent = Cell::new(3);
     wait_for("a horizon that follows the update", || async {
         sent.set(sent.get() + 1);
         project.send(sent.get()..=sent.get()).await?;
-        Ok(project.progress_records(&running).await?.contains("\"updates\":1").then_some(()))
+        Ok(project.progress_records(&running).await?.contains(r#""updates":1},"witnesses""#).then_some(()))
     })
     .await?;
     project.stop(running).await?;
