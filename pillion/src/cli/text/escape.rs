@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
 use serde_json::Value;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Text with every character escaped that does not print.
 pub(crate) fn escaped(text: &str) -> String {
@@ -56,8 +57,8 @@ fn is_printable(character: char) -> bool {
     if character.is_ascii() {
         return !character.is_ascii_control();
     }
-    // The standard library escapes a combining mark only at the start of a string, and many scripts need them.
-    character.escape_debug().len() == 1 || String::from_iter(['a', character]).escape_debug().count() == 2
+    // `escape_debug` cannot decide this, because it escapes the combining marks that many scripts need.
+    !matches!(character.general_category_group(), GeneralCategoryGroup::Other | GeneralCategoryGroup::Separator)
 }
 
 #[cfg(test)]
