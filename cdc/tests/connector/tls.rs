@@ -72,7 +72,8 @@ impl Encrypted {
         let mut params = CertificateParams::new([])?;
         params.distinguished_name.push(rcgen::DnType::CommonName, "relay");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate()?;
+        // With TLS 1.2, PostgreSQL accepts only the curve of its ssl_ecdh_curve.
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         std::fs::write(self.path(&format!("{file}.crt")), params.signed_by(&key, authority)?.pem())?;
         std::fs::write(self.path(&format!("{file}.key")), key.serialize_pem())?;
         Ok(())

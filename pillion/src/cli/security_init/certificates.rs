@@ -5,7 +5,7 @@ use jiff::tz::Offset;
 use jiff::{Timestamp, ToSpan};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 
 /// PEM texts. The keys are ECDSA P-256, which every Kafka client supports.
@@ -18,7 +18,8 @@ pub(super) struct Certificates {
 
 impl Certificates {
     pub(super) fn generate(hosts: &[String], days: u16) -> Result<Self> {
-        let (ca_key, broker_key) = (KeyPair::generate()?, KeyPair::generate()?);
+        let ca_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let broker_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         // A distinct name lets a client trust the CAs of several brokers at once.
         let mut ca = parameters(&format!("pillion development CA {:08x}", rand::random::<u32>()), &[], days)?;
         ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -49,4 +50,17 @@ fn parameters(name: &str, hosts: &[String], days: u16) -> Result<CertificatePara
     // Validity starts yesterday, for clients whose clocks are slow.
     (parameters.not_before, parameters.not_after) = (midnight(-1)?, midnight(i32::from(days) + 1)?);
     Ok(parameters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_keys_are_on_the_curve_that_every_client_supports() {
+        let certificates = Certificates::generate(&["localhost".to_owned()], 1).unwrap();
+        for key in [certificates.ca_key, certificates.broker_key] {
+            assert_eq!(KeyPair::from_pem(&key).unwrap().algorithm(), &PKCS_ECDSA_P256_SHA256);
+        }
+    }
 }
