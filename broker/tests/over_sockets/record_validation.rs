@@ -1,8 +1,10 @@
 //! Validation of records, and decompression within the memory budget.
 
 use std::collections::BTreeMap;
+use std::io::Write;
 
 use bytes::Bytes;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::IncrementalAlterConfigsRequest;
 use pillion_wire::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
@@ -29,8 +31,20 @@ fn zeroes(bytes: usize) -> Option<Bytes> {
     Some(vec![0; bytes].into())
 }
 
+/// A batch in which LZ4 uses its largest blocks, as sarama does.
+fn encoded(records: &[Record], codec: Compression) -> Bytes {
+    if codec != Compression::Lz4 {
+        return batch_of(records, codec, None);
+    }
+    let plain = batch_of(records, Compression::None, None);
+    let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max4MB), Vec::new());
+    encoder.write_all(&plain[HEADER_BYTES..]).expect("a vector can be written");
+    let header = BatchHeader::parse(&plain).expect("the batch is valid").with_compression(codec);
+    header.seal(&encoder.finish().expect("a vector can be written")).1
+}
+
 fn append(client: &mut Client, records: &[Record], codec: Compression) {
-    let response = produce(client, "t", 0, batch_of(records, codec, None));
+    let response = produce(client, "t", 0, encoded(records, codec));
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
 }
 
@@ -94,7 +108,7 @@ fn a_codec_that_exceeds_the_budget_is_refused_by_naming_the_setting() {
     let mut client = broker.client();
     create_topic(&mut client, "t", 1, &[("cleanup.policy", "compact")]);
     let large = [keyed("k", zeroes(2 << 20))];
-    let response = produce(&mut client, "t", 0, batch_of(&large, Compression::Lz4, None));
+    let response = produce(&mut client, "t", 0, encoded(&large, Compression::Lz4));
     assert_eq!(response.error_code, ErrorCode::MessageTooLarge.code());
     assert!(response.error_message.is_some_and(|message| message.contains("memory.budget.bytes")));
     append(&mut client, &large, Compression::Snappy);

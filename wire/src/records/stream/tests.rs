@@ -1,5 +1,6 @@
 use std::io::Write;
 
+use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -20,10 +21,15 @@ fn with_body(plain: &Bytes, codec: Compression, body: &[u8]) -> Bytes {
     BatchHeader::parse(plain).unwrap().with_compression(codec).seal(body).1
 }
 
-/// The batch in one of the five codecs, or as a raw snappy block.
+/// The batch in one of the five codecs, or as a raw snappy block. LZ4 uses its largest blocks, as sarama does.
 fn encoded(plain: &Bytes, encoding: usize) -> Bytes {
     let body = &plain[HEADER_BYTES..];
     match CODECS.get(encoding) {
+        Some(Compression::Lz4) => {
+            let mut encoder = FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max4MB), Vec::new());
+            encoder.write_all(body).unwrap();
+            with_body(plain, Compression::Lz4, &encoder.finish().unwrap())
+        }
         Some(codec) => with_body(plain, *codec, &codec.compress(body).unwrap()),
         None => with_body(plain, Compression::Snappy, &snap::raw::Encoder::new().compress_vec(body).unwrap()),
     }
@@ -190,7 +196,6 @@ fn blocks_output_and_decompressed_size_are_limited() {
 
 #[test]
 fn an_lz4_block_counts_by_its_content_and_not_by_its_declared_size() {
-    use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
     for (bytes, mode) in [(10, BlockMode::Independent), (70_000, BlockMode::Independent), (70_000, BlockMode::Linked)] {
         let plain = plain(&[valued(bytes)]);
         let frame = FrameInfo::new().block_size(BlockSize::Max4MB).block_mode(mode).block_checksums(true);
