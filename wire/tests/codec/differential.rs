@@ -15,53 +15,20 @@ use pillion_wire::{Message, Reader, messages};
 /// Random values for each version of each message.
 const SAMPLES: u64 = 200;
 
-/// Versions that are ours or theirs alone, and why: message, versions, reason. Their schemas are those of Kafka 4.1.
-const GAPS: &[(&str, RangeInclusive<i16>, &str)] = &[
-    ("ApiVersionsRequest", 5..=5, "KIP-1242 is newer than their schemas"),
-    ("ApiVersionsResponse", 5..=5, "KIP-1242 is newer than their schemas"),
-    ("DeleteGroupsRequest", 3..=3, "messages for each group are newer than their schemas"),
-    ("DeleteGroupsResponse", 3..=3, "messages for each group are newer than their schemas"),
-    ("DescribeLogDirsRequest", 5..=5, "KIP-1066 is newer than their schemas"),
-    ("DescribeLogDirsResponse", 5..=5, "KIP-1066 is newer than their schemas"),
-    ("DescribeShareGroupOffsetsRequest", 1..=1, "KIP-1226 is newer than their schemas"),
-    ("DescribeShareGroupOffsetsResponse", 1..=1, "KIP-1226 is newer than their schemas"),
-    ("InitProducerIdResponse", 6..=6, "KIP-939: unstable in Kafka 4.4, which we leave out"),
-    ("ListOffsetsRequest", 11..=11, "KIP-1023 is newer than their schemas"),
-    ("ListOffsetsResponse", 11..=11, "KIP-1023 is newer than their schemas"),
-    ("OffsetCommitRequest", 10..=10, "topic ids were unstable in their schemas; the response, version 10, they have"),
-    ("OffsetFetchRequest", 10..=10, "topic ids were unstable in their schemas; the response, version 10, they have"),
-    ("ShareAcknowledgeRequest", 2..=2, "KIP-1222 is newer than their schemas"),
-    ("ShareAcknowledgeResponse", 2..=2, "KIP-1222 is newer than their schemas"),
-    ("ShareFetchRequest", 2..=2, "KIP-1206 and KIP-1222 are newer than their schemas"),
-    ("ShareFetchResponse", 2..=2, "KIP-1206 and KIP-1222 are newer than their schemas"),
-    ("TxnOffsetCommitRequest", 6..=6, "KIP-1319 is newer than their schemas"),
-    ("TxnOffsetCommitResponse", 6..=6, "KIP-1319 is newer than their schemas"),
-    ("WriteTxnMarkersRequest", 2..=2, "KIP-1228 is newer than their schemas"),
-    ("WriteTxnMarkersResponse", 2..=2, "KIP-1228 is newer than their schemas"),
-];
+/// Versions that are ours or theirs alone, and why: message, versions, reason. Their schemas are those of Kafka 4.4.
+const GAPS: &[(&str, RangeInclusive<i16>, &str)] =
+    &[("InitProducerIdResponse", 6..=6, "KIP-939: unstable in Kafka 4.4, which we leave out")];
 
 /// Fields of those versions, which one side prints with their defaults in every version: message, text.
 const FIELDS_OF_GAPS: &[(&str, &str)] = &[
-    ("ApiVersionsRequest", ", cluster_id: None, node_id: -1"),
-    ("DeleteGroupsResponse", ", error_message: None"),
-    ("DescribeLogDirsResponse", ", is_cordoned: false"),
-    ("DescribeShareGroupOffsetsResponse", ", lag: -1"),
     ("InitProducerIdRequest", ", enable_2_pc: false, keep_prepared_txn: false"),
     ("InitProducerIdResponse", ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1"),
     // Our own tagged field, which their codec passes on without knowing it.
     ("ProduceRequest", ", commits: false"),
     ("ProduceRequest", ", commits: true"),
     ("ProduceRequest", r#", unknown_tagged_fields:{28780: b"\x01"}"#),
-    ("ShareAcknowledgeRequest", ", is_renew_ack: false"),
-    ("ShareAcknowledgeResponse", ", acquisition_lock_timeout_ms: 0"),
-    ("ShareFetchRequest", ", share_acquire_mode: 0, is_renew_ack: false"),
     // Only the withdrawn version 0 had it.
     ("ShareFetchRequest", ", partition_max_bytes: 0"),
-    ("TxnOffsetCommitRequest", ", topic_id: 00000000-0000-0000-0000-000000000000"),
-    // Theirs is called `generation_id`, as before Kafka 4.4.
-    ("TxnOffsetCommitRequest", "_or_member_epoch"),
-    ("TxnOffsetCommitResponse", ", topic_id: 00000000-0000-0000-0000-000000000000"),
-    ("WriteTxnMarkersRequest", ", transaction_version: 0"),
 ];
 
 /// The message's field names and values, as text without the names of types.
