@@ -48,4 +48,4 @@ class WithCommits(Cases, TransactionTestCase):
 
 settings.configure(DATABASES={"default": dj_database_url.config()}, INSTALLED_APPS=["shop"])
 django.setup()
-sys.exit(DiscoverRunner().run_tests(["__main__.InOneTransaction", "__main__.WithCommits"]))
+sys.exit(DiscoverRunner().run_tests(["__main__"]))
