@@ -8,7 +8,9 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout } from "node:timers/promises";
 import { context, propagation, ROOT_CONTEXT, SpanKind, trace } from "@opentelemetry/api";
-import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { CompositePropagator, W3CBaggagePropagator, W3CTraceContextPropagator } from "@opentelemetry/core";
+import { TracerProvider } from "@opentelemetry/sdk-trace";
 import { Kafka, logLevel } from "kafkajs";
 import pg from "pg";
 
@@ -137,7 +139,11 @@ async function write(pool, orders) {
   }
 }
 
-new NodeTracerProvider().register();
+trace.setGlobalTracerProvider(new TracerProvider());
+context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+const propagators = [new W3CTraceContextPropagator(), new W3CBaggagePropagator()];
+propagation.setGlobalPropagator(new CompositePropagator({ propagators }));
+
 const [command, postgres, ...rest] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString: postgres });
 if (command === "write") await write(pool, Number(rest[0]));

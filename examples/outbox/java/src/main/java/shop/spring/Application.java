@@ -2,13 +2,13 @@ package shop.spring;
 
 import io.opentelemetry.api.GlobalOpenTelemetry;
 import io.opentelemetry.sdk.OpenTelemetrySdk;
-import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import java.net.URI;
 import java.util.HashMap;
 import java.util.Map;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import shop.Report;
+import shop.Tracing;
 
 /**
  * Writes an outbox and reads its events, with Spring Boot.
@@ -24,7 +24,7 @@ import shop.Report;
 public class Application {
     public static void main(String[] arguments) throws Exception {
         OpenTelemetrySdk.builder()
-                .setTracerProvider(SdkTracerProvider.builder().build())
+                .setTracerProvider(Tracing.provider())
                 .buildAndRegisterGlobal();
         var url = URI.create(arguments[1]);
         var user = url.getUserInfo().split(":", 2);
