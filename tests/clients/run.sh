@@ -84,7 +84,7 @@ java_build() { # java_build POM OPTIONS...: `sources` to $home/classes, the libr
     >"$home/maven.log" 2>&1 || { cat "$home/maven.log" >&2; return 1; }
   # -parameters: Spring finds beans by the names of arguments.
   find "${sources[@]}" -name '*.java' -exec \
-    javac --release 25 -parameters -cp "$home/libraries/*" -d "$home/classes" {} +
+    javac --release 25 -parameters -cp "$home/libraries/*" -d "$home/classes" {} + || exit 1
   stamp "$home/stamp" "$1" "${sources[@]}"
 }
 
