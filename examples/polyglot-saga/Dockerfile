@@ -1,3 +1,5 @@
+# syntax=docker/dockerfile:1
+#
 # The three services. The build context is the folder `examples`, and compose.yaml adds the context `workers`.
 
 FROM maven:3.10-eclipse-temurin-25 AS orders-build

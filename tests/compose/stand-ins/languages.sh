@@ -1,22 +1,31 @@
 #!/usr/bin/env bash
 # Builds one image under the names that examples/polyglot-saga/Dockerfile starts from, for a machine that reaches no image registry.
-# It has Debian's Java, Maven and Python, and this machine's Node.js and CA certificates.
+# It has this machine's Java, Maven, Node.js, Python and CA certificates. Python must have a directory of its own, as with pyenv.
 set -euo pipefail
 cd "$(dirname "$0")"
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 
-cp -L "$(command -v node)" /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/java/cacerts "$context"
-cp -R "$(dirname "$(realpath "$(command -v npm)")")/.." "$context/npm"
+# Prints the directory in whose `bin` a program is installed.
+home_of() { dirname "$(dirname "$(realpath "$(command -v "$1")")")"; }
+
+cp -L "$(command -v node)" /etc/ssl/certs/ca-certificates.crt "$context"
+cp -R "$(home_of npm)" "$context/npm"
+# The links lead to the certificates and the configuration in /etc.
+cp -RL "$(home_of java)" "$context/java"
+cp -RL "$(home_of mvn)" "$context/maven"
+cp -RH "$(python3 -c 'import sys; print(sys.base_prefix)')" "$context/python"
 mapfile -t tags < <(awk '$1 == "FROM" { print "--tag=" $2 }' ../../../examples/polyglot-saga/Dockerfile)
 docker build --quiet "${tags[@]}" --file - "$context" <<'DOCKERFILE'
 FROM debian:bookworm-slim
-RUN mkdir -p /usr/share/man/man1 && apt-get update \
- && apt-get install --yes --no-install-recommends openjdk-17-jdk-headless maven python3-venv && python3 -m venv /opt/python
+RUN apt-get update && apt-get install --yes --no-install-recommends libatomic1
 COPY ca-certificates.crt /etc/ssl/certs/
-COPY cacerts /etc/ssl/certs/java/
+COPY java /opt/java
+COPY maven /opt/maven
 COPY node /usr/local/bin/
 COPY npm /opt/npm
-RUN ln -s /opt/npm/bin/npm-cli.js /usr/local/bin/npm
-ENV PATH=/opt/python/bin:$PATH PIP_CERT=/etc/ssl/certs/ca-certificates.crt NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt
+COPY python /opt/python-home
+RUN ln -s /opt/npm/bin/npm-cli.js /usr/local/bin/npm && /opt/python-home/bin/python3 -m venv /opt/python
+ENV PATH=/opt/python/bin:/opt/java/bin:/opt/maven/bin:$PATH
+ENV PIP_CERT=/etc/ssl/certs/ca-certificates.crt NODE_EXTRA_CA_CERTS=/etc/ssl/certs/ca-certificates.crt
 DOCKERFILE
