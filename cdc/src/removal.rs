@@ -25,7 +25,7 @@ use crate::setup::notes::{
 use crate::setup::schemas::is_managed_schema;
 use crate::setup::{LOCK, sending};
 use crate::source::polling::identity::{identify, streamed_system_id};
-use crate::subscription::{TABLE_COMMENT, function_names, table_names};
+use crate::subscription::{TABLE_COMMENT, TRIGGER, function_names, table_names};
 
 /// A running subscription updates its tables more often than this.
 const RUNNING_SECONDS: i64 = 60;
@@ -162,6 +162,7 @@ impl Removal {
     /// When the subscription still runs, or the role may not drop its tables.
     pub async fn add_subscription(&mut self, table: &Table) -> Result<()> {
         let events = table.qualified();
+        self.plan.statements.push(format!("DROP TRIGGER IF EXISTS {TRIGGER} ON {};", events.quoted()));
         for function in function_names(&events) {
             self.plan.statements.push(format!("DROP FUNCTION IF EXISTS {function};"));
             self.plan.objects.push(Object::Function(function));
@@ -184,6 +185,7 @@ impl Removal {
                 .losses
                 .push("the record of delivered events; a new subscription would receive them again".to_owned());
         }
+        // Only a subscription that has never been migrated has this table.
         let aside = TableName { name: format!("{}_aside", events.name), ..events.clone() };
         if self.value(&format!("SELECT to_json(to_regclass({}) IS NOT NULL)", literal(&aside.quoted()))).await? {
             self.add_rows(&aside, "received events that are set aside for lack of a handler").await?;

@@ -20,12 +20,12 @@ function connectorBadges(one) {
 
 function subscriptionBadges(one) {
   const [state, tone] = subscriptionState(one);
-  const missing = (one.types ?? []).reduce((sum, type) => sum + (type.state === "handler-missing" ? type.setAside : 0), 0);
+  const missing = (one.types ?? []).reduce((sum, type) => sum + (type.state === "handler-missing" ? type.waitingKeys : 0), 0);
   return [
     tone !== "good" && { text: state, tone },
     // The lag of a subscription that delivers is only the delay of its group's copy of the offsets.
     tone !== "good" && one.lag && { text: `lag ${count(one.lag)}`, tone: "warn" },
-    missing && { text: `${count(missing)} set aside`, tone: "warn", section: "types" },
+    missing && { text: `${count(missing)} without a handler`, tone: "warn", section: "types" },
     one.failing && { text: `${count(one.failing)} failing`, tone: "bad" },
     one.pending && { text: `${count(one.pending)} pending`, tone: one.oldestAgeMs >= 60_000 ? "warn" : "", section: "pending" },
   ];

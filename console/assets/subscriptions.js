@@ -16,6 +16,7 @@ export function subscriptionTable() {
     { title: "State", class: "words", update: (cell, one) => setChildren(cell, [tag(...subscriptionState(one))]) },
     { title: "Delivered", class: "number optional", text: (one) => count(one.delivered) },
     { title: "Pending", class: "number", text: (one) => count(one.pending) },
+    { title: "In topics", class: "number optional", text: (one) => count(one.inTopics) },
     { title: "Failing", class: "number", text: (one) => count(one.failing) },
     { title: "Oldest", class: "number optional", text: (one) => age(one.oldestAgeMs) },
   ], { key: (one) => one.name, label: "Subscriptions", empty: "No subscription runs in this process." });
@@ -52,7 +53,7 @@ export function subscription(name, { allowEventActions }) {
   async function update() {
     const seen = await fetchJson("api/subscription", { name });
     const notes = [
-      seen.state === "full" && "The table has reached max.pending, or too many events are set aside. New events stay in their topics until workers take some.",
+      seen.state === "full" && "The table has reached max.pending or max.table.bytes. New events stay in their topics until workers take some.",
       seen.state === "standby" && "Another process, or the replica set's leader, delivers the events.",
       seen.missingTopics?.length && `These topics do not exist: ${seen.missingTopics.join(", ")}`,
       seen.hasDeniedTopics && "The topics that an ACL denies you, and their events, are not shown.",
@@ -62,7 +63,7 @@ export function subscription(name, { allowEventActions }) {
     const [state, tone] = subscriptionState(seen);
     tiles.set("State", state, "", tone);
     tiles.set("Delivered", count(seen.delivered), `${several(seen.duplicates, "duplicate")} skipped`);
-    tiles.set("Pending", count(seen.pending), `limit ${count(seen.pendingMax)}`);
+    tiles.set("Pending", count(seen.pending), seen.inTopics ? `and ${count(seen.inTopics)} in the topics` : `limit ${count(seen.pendingMax)}`);
     tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");
     setChildren(source, [facts([["Topics", seen.topics?.join(", ")], ["Topic pattern", seen.topicsPattern], ["Database", seen.database],
       ["Table", seen.table], ["Lag", link(seen.group, "group", seen.group)]])]);

@@ -14,7 +14,6 @@ const outcomes = {
   "set-aside": ["no handler, set aside", ""],
   ignored: ["no handler, ignored", ""],
   discarded: ["discarded", "warn"],
-  taken: ["taken", "good"],
 };
 const labels = { "dead-letter": "dead letter", scheduled: "scheduled", outbox: "not found in topics" };
 

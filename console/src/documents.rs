@@ -78,7 +78,9 @@ pub struct Subscription {
     pub pending_max: u64,
     /// The events whose handler has failed.
     pub failing: Option<u64>,
-    /// The age of the oldest pending event.
+    /// The backlog that is not in the table yet. It counts offsets, which include the markers of transactions.
+    pub in_topics: Option<u64>,
+    /// The age of the oldest unhandled event.
     pub oldest_age_ms: Option<u64>,
     /// Its event types, if the user may see them. Those with a handler come first.
     pub types: Vec<pillion_cdc::subscription::EventType>,

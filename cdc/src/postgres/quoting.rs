@@ -19,6 +19,11 @@ pub(crate) fn literal(text: &str) -> String {
     if text.contains('\\') { format!("E'{}'", quoted.replace('\\', "\\\\")) } else { format!("'{quoted}'") }
 }
 
+/// `texts` as an SQL array.
+pub(crate) fn text_array(texts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    format!("ARRAY[{}]::text[]", Vec::from_iter(texts.into_iter().map(|text| literal(text.as_ref()))).join(", "))
+}
+
 /// An anonymous code block. Its dollar-quote tag does not occur in `body`, so a name in the body cannot end it.
 pub(crate) fn do_block(body: &str) -> String {
     let mut tag = "$$".to_owned();

@@ -3,7 +3,8 @@
 //! Invariant: a database has exactly one revision of each group of objects, because the migrations that it lacks run in one
 //! transaction with the replacement of the functions. Pillion uses only the revision that it installs itself.
 //!
-//! A released migration is never edited. It must be able to run again, because that also recreates a dropped table.
+//! A released migration is never edited. It must be able to run again, because that also recreates a dropped table. The
+//! later migrations then run again too.
 
 use crate::postgres::quoting::{do_block, literal};
 
@@ -22,7 +23,7 @@ pub(crate) struct Migration {
 pub(crate) fn statement(installed: &str, newest: u32, migrations: &[Migration]) -> String {
     let mut body = format!(
         "DECLARE
-    installed CONSTANT integer := {installed};
+    installed integer := {installed};
 BEGIN
 IF installed > {newest} THEN
     RAISE 'a newer version of pillion has installed these tables and functions; use that version';
@@ -32,7 +33,7 @@ END IF;\n"
         let missing = creates.iter().map(|name| format!("\n    OR to_regclass({}) IS NULL", literal(name)));
         let missing = String::from_iter(missing);
         body += &format!(
-            "\n-- Migration {revision}.\nIF installed < {revision}{missing}\nTHEN\n{}\nEND IF;\n",
+            "\n-- Migration {revision}.\nIF installed < {revision}{missing}\nTHEN\ninstalled := {revision};\n{}\nEND IF;\n",
             sql.trim_end()
         );
     }

@@ -7,7 +7,7 @@ use super::schemas::is_managed_schema;
 use super::step::{Object, Step};
 use super::{own_schema, sending};
 use crate::config::ConnectorConfig;
-use crate::postgres::quoting::{do_block, identifier, literal};
+use crate::postgres::quoting::{do_block, identifier, literal, text_array};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName};
 
 const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
@@ -73,7 +73,7 @@ pub async fn foreign_object(url: &PostgresUrl, steps: &[Step]) -> Result<Option<
             UNION ALL SELECT 'large object ' || objoid, lomowner FROM {}
         ) objects (name, holder) WHERE NOT pg_has_role({DATABASE_OWNER}, holder, 'MEMBER') LIMIT 1",
         oids("to_regclass", tables.into_iter()),
-        text_array(publications.into_iter()),
+        text_array(publications),
         own_schema::large_objects()
     );
     let row = Control::connect(url).await?.client().query_opt(&query, &[]).await?;
@@ -137,8 +137,4 @@ END"
 /// A query for the OIDs of the named objects.
 fn oids(lookup: &str, names: impl Iterator<Item = String>) -> String {
     format!("SELECT {lookup}(unnest({}))", text_array(names))
-}
-
-fn text_array(texts: impl Iterator<Item = String>) -> String {
-    format!("ARRAY[{}]::text[]", Vec::from_iter(texts.map(|text| literal(&text))).join(", "))
 }

@@ -39,6 +39,8 @@ pub struct SubscriptionConfig {
     pub table: TableName,
     /// The number of events in the table at which delivery waits.
     pub pending_max: u64,
+    /// The size of their keys, payloads and headers at which delivery waits.
+    pub table_bytes_max: u64,
     /// Whether `pillion dev` has added it, so that it may have no worker.
     pub is_implicit: bool,
     /// Whether its database is that of `pillion dev`, whose tables are filled again after a reset.
@@ -69,8 +71,10 @@ static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
         "the header with the event's id; a record that repeats the topic, key, id, type and payload of an earlier one is skipped"),
     Row::new("deduplicate.retention.ms", id_retention(), "-1", field!(id_retention),
         "the time for which delivered events are remembered; if every outbox is pruned, the default is three times the longest outbox.retention.ms, and at least 21 days"),
-    Row::new("max.pending", number(1..=1_000_000_000), "10000", field!(pending_max),
+    Row::new("max.pending", number(1..=1_000_000_000), "1000000", field!(pending_max),
         "the number of events in the table at which delivery waits for the handlers"),
+    Row::new("max.table.bytes", number(1024..=1 << 50), "1073741824", field!(table_bytes_max),
+        "the size of the keys, payloads and headers in the table at which delivery waits for the handlers"),
     Row::new("max.record.bytes", number(1024..=1 << 26), "2097152", field!(record_bytes_max),
         "the maximum size of a decompressed record; a larger one stops the subscription"),
     Row::new("on.failure", choice(&[("stop", OnFailure::Stop), ("pause", OnFailure::Pause)]), "pause", field!(on_failure),
@@ -96,6 +100,7 @@ impl SubscriptionConfig {
             pattern: None,
             table: TableName { schema: String::new(), name: String::new() },
             pending_max: 0,
+            table_bytes_max: 0,
             is_implicit: false,
             is_disposable: false,
             senders: Senders::default(),

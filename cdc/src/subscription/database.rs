@@ -12,8 +12,8 @@ use super::config::SubscriptionConfig;
 use super::error::SubscriptionError::{Fatal, Unavailable};
 use super::error::{Result, SubscriptionError};
 use super::schema::{
-    self, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TYPE_FUNCTIONS, TYPE_SEQUENCE,
-    TYPE_TABLES, UNDONE_TABLE,
+    self, ADDED_FUNCTIONS, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TRIGGER, TYPE_TABLES,
+    UNDONE_TABLE,
 };
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::literal;
@@ -112,7 +112,7 @@ impl<'a> Database<'a> {
 
     /// The name of the first table or function that does not exist.
     fn missing(&self, objects: &[Object]) -> Option<String> {
-        let suffixes = [&TABLES[..], &FUNCTIONS, &TYPE_TABLES, &TYPE_FUNCTIONS, &[UNDONE_TABLE]].concat();
+        let suffixes = [&TABLES[..], &FUNCTIONS, &TYPE_TABLES, &ADDED_FUNCTIONS, &[UNDONE_TABLE]].concat();
         let mut expected = suffixes.into_iter().map(|suffix| format!("{}{suffix}", self.config.table.name));
         expected.find(|expected| objects.iter().all(|object| object.name != *expected))
     }
@@ -151,6 +151,14 @@ impl<'a> Database<'a> {
                 table.schema
             )));
         }
+        let trigger = "SELECT to_json(tgenabled <> 'D') FROM pg_trigger WHERE tgrelid = '{table}'::regclass AND tgname = '{trigger}'";
+        if self.value::<Option<bool>>(&self.sql(trigger)).await? != Some(true) {
+            return Err(Fatal(format!(
+                "the trigger {TRIGGER} on {table} is missing or disabled, so no key would pass its first event. \
+                 Run `pillion subscription init {} --apply`",
+                self.config.name
+            )));
+        }
         Ok(())
     }
 
@@ -170,6 +178,11 @@ impl<'a> Database<'a> {
     /// The SQL name of the table or function with this suffix.
     pub(super) fn name(&self, suffix: &str) -> String {
         schema::object(&self.config.table, suffix)
+    }
+
+    /// Replaces the placeholders of the SQL files in a text that has no users' data.
+    pub(super) fn sql(&self, template: &str) -> String {
+        schema::expand(template, &self.config.table)
     }
 
     /// Runs statements whose last row has one JSON value. No row counts as null.
@@ -238,8 +251,8 @@ impl<'a> Database<'a> {
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             self.names(&[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE]].concat()),
             self.names(&FUNCTIONS),
-            self.names(&[SEQUENCE, TYPE_SEQUENCE]),
-            self.names(&TYPE_FUNCTIONS),
+            self.names(&[SEQUENCE]),
+            self.names(&ADDED_FUNCTIONS),
             literal(&table.schema)
         );
         let objects: Vec<Object> = self.rows(&query).await?;
@@ -254,6 +267,11 @@ impl<'a> Database<'a> {
             None => Ok(objects),
         }
     }
+}
+
+/// The list `$1, $2` and so on.
+pub(super) fn placeholders(count: usize) -> String {
+    Vec::from_iter((1..=count).map(|number| format!("${number}"))).join(", ")
 }
 
 fn is_older(objects: &[Object]) -> bool {

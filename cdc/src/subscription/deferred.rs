@@ -80,8 +80,8 @@ mod tests {
     #[test]
     fn a_wanted_record_or_a_full_buffer_ends_the_collection() {
         let name = "Viewed".to_owned();
-        let viewed = EventType { name, state: TypeState::Ignored, set_aside: 0, set_aside_ms: None, ignored: 1 };
-        let types = EventTypes { all: vec![viewed], is_sorting: true, has_mixed_workers: false };
+        let viewed = EventType { name, state: TypeState::Ignored, ..EventType::default() };
+        let types = EventTypes { all: vec![viewed], are_named: true };
         let (unwanted, wanted) = (record("Viewed"), record("Placed"));
         let mut deferred = Deferred::default();
 

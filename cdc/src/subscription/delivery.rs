@@ -9,7 +9,6 @@ use pillion_trace_context::{causes, conventions};
 
 use super::batch::{Batch, batch_anchor, record_anchor, record_bytes};
 use super::config::SubscriptionConfig;
-use super::database::Database;
 use super::deferred::Deferred;
 use super::error::{Result, SubscriptionError};
 use super::event_types::EventTypes;
@@ -21,7 +20,7 @@ use super::store::Store;
 /// After an error it must be dropped, because its positions may differ from the stored ones.
 pub(super) struct Delivery<'a> {
     config: &'a SubscriptionConfig,
-    store: Store<'a>,
+    store: &'a Store<'a>,
     reader: Reader,
     tracer: Option<RecordTracer>,
     /// Sorted by topic and index, as in the consumer.
@@ -43,6 +42,8 @@ struct Partition {
 pub(super) struct Counts {
     pub(super) delivered: u64,
     pub(super) duplicates: u64,
+    /// The size of all written records.
+    pub(super) bytes: u64,
     /// The records that wait for the next write.
     pub(super) deferred: u64,
 }
@@ -50,7 +51,7 @@ pub(super) struct Counts {
 impl<'a> Delivery<'a> {
     pub(super) async fn start(
         config: &'a SubscriptionConfig,
-        store: Store<'a>,
+        store: &'a Store<'a>,
         client: &Client,
         stored: Vec<(Log, Position)>,
         findings: &'a Findings,
@@ -213,13 +214,8 @@ impl<'a> Delivery<'a> {
         if records.is_empty() {
             return Ok(Counts::default());
         }
-        // A batch is copied several times on its way, so a large one waits for its turn.
-        let is_large = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>() > 2 * batch_bytes();
-        let temporary =
-            if is_large { Some(self.reader.outside_turn(Database::connect(self.config)).await?) } else { None };
-        if is_large {
-            self.reader.take_turn().await;
-        }
+        let bytes = records.iter().map(|(_, record)| record_bytes(record)).sum();
+        let temporary = self.reader.prepare_write(self.config, bytes).await?;
         let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
         for &(index, record) in &records {
             if !self.findings.is_undone(record) {
@@ -236,8 +232,9 @@ impl<'a> Delivery<'a> {
         }
         let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
         let request = self.store.deliver(batch, &moved, temporary.as_ref());
-        let delivered = if is_large { request.await? } else { self.reader.outside_turn(request).await? } as u64;
-        Ok(Counts { delivered, duplicates: records.len() as u64 - delivered, deferred: 0 })
+        let delivered =
+            if temporary.is_some() { request.await? } else { self.reader.outside_turn(request).await? } as u64;
+        Ok(Counts { delivered, duplicates: records.len() as u64 - delivered, bytes: bytes as u64, deferred: 0 })
     }
 
     /// Each rewind uses up a checkpoint or marks the position as diverged, so the loop ends.

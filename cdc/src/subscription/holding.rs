@@ -12,9 +12,8 @@ use uuid::Uuid;
 use super::batch::{EVENT_HASH, Identity};
 use super::database::Database;
 use super::error::Result;
-use super::findings::recount;
 use super::position::Log;
-use super::schema::{self, EVENT_COLUMNS, UNDONE_TABLE};
+use super::schema::{EVENT_COLUMNS, UNDONE_TABLE};
 use crate::postgres::quoting::literal;
 use crate::readback::{Extent, TopicReader};
 use crate::undone::{Restore, UndoneError};
@@ -52,31 +51,45 @@ pub(super) async fn hold(
     time_ms: i64,
     logs: &[Log],
 ) -> Result<()> {
-    let [table, aside, ids, undone] = ["", "_aside", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
     let may_be_lacking = may_be_lacking(restore, time_ms);
-    let present = find_in_topics(database, client, restore, &may_be_lacking, logs).await?;
-    let present = Vec::from_iter(present.iter().map(i64::to_string)).join(",");
-    let is_lacking = format!("{may_be_lacking} AND seq <> ALL ('{{{present}}}'::bigint[])");
+    let (mut held, mut last_seq) = (0, i64::MIN + 1);
+    loop {
+        let page = read_page(database, &may_be_lacking, last_seq).await?;
+        let Some(seq) = page.iter().map(|row| row.seq).max() else { break };
+        last_seq = seq;
+
+        let mut lacking = BTreeSet::from_iter(page.iter().map(|row| row.seq));
+        for topic in BTreeSet::from_iter(logs.iter().map(|log| &log.topic)) {
+            let rows = Vec::from_iter(page.iter().filter(|row| row.topic == *topic));
+            for present in find_in_topic(database, client, restore, &rows).await? {
+                lacking.remove(&present);
+            }
+        }
+        held += hold_rows(database, &Vec::from_iter(lacking)).await?;
+    }
+    if held > 0 {
+        tracing::warn!(events = held, "waiting events are held, because the restored topics lack them");
+    }
+    Ok(())
+}
+
+/// Moves these rows to the table of undone events, and returns the number of those that were still waiting.
+async fn hold_rows(database: &Database<'_>, seqs: &[i64]) -> Result<u64> {
+    let [table, ids, undone] = ["", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
     let id_header = database.config.id_header.is_some();
     let statements = format!(
-        "SELECT {lock};
-         WITH from_table AS (DELETE FROM {table} e WHERE {is_lacking} RETURNING seq, received_at, {EVENT_COLUMNS}),
-         from_aside AS (DELETE FROM {aside} e WHERE {is_lacking} RETURNING seq, received_at, {EVENT_COLUMNS}),
+        "SELECT pg_notify({channel}, '');
+         WITH removed AS (DELETE FROM {table} WHERE seq = ANY (ARRAY{seqs:?}::bigint[]) RETURNING seq, received_at, {EVENT_COLUMNS}),
          held AS MATERIALIZED (
             SELECT CASE WHEN {id_header} AND id IS NOT NULL THEN {EVENT_HASH} ELSE gen_random_uuid() END AS hash, to_jsonb(e) AS event
-            FROM (TABLE from_table UNION ALL TABLE from_aside) e),
+            FROM removed e),
          forgotten AS (DELETE FROM {ids} WHERE hash IN (SELECT hash FROM held)),
          stored AS (INSERT INTO {undone} (hash, state, event) SELECT DISTINCT ON (hash) hash, 'held', event FROM held
             ON CONFLICT (hash) DO UPDATE SET state = 'held', event = excluded.event, stored_at = now())
          SELECT count(*) FROM held",
-        lock = schema::lock(&database.config.table),
+        channel = literal(&database.config.table.name),
     );
-    let held: u64 = database.bulk_value(&statements).await?;
-    if held > 0 {
-        database.value::<u64>(&recount(database)).await?;
-        tracing::warn!(events = held, "waiting events are held, because the restored topics lack them");
-    }
-    Ok(())
+    database.bulk_value(&statements).await
 }
 
 /// SQL: whether a waiting row was received before the restore, and lies beyond the backup by its offset or its time.
@@ -92,34 +105,15 @@ fn may_be_lacking(restore: &Restore, time_ms: i64) -> String {
     )
 }
 
-/// The `seq` of each waiting row that meets `condition`, and whose event is in the restored part of its topic.
-async fn find_in_topics(
-    database: &Database<'_>,
-    client: &Client,
-    restore: &Restore,
-    condition: &str,
-    logs: &[Log],
-) -> Result<BTreeSet<i64>> {
-    let [table, aside] = ["", "_aside"].map(|suffix| database.name(suffix));
-    let (mut present, mut last_seq) = (BTreeSet::new(), i64::MIN + 1);
-    loop {
-        let rows = |table| format!("SELECT seq, {EVENT_COLUMNS} FROM {table} WHERE {condition} AND seq > {last_seq}");
-        let query = format!(
-            "SELECT coalesce(json_agg(json_build_array(seq, topic, partition, record_offset,
-                coalesce(floor(1000 * extract(epoch FROM record_time))::int8, -1), CASE WHEN id IS NOT NULL THEN {EVENT_HASH} END)), '[]')
-             FROM ({} UNION ALL {} ORDER BY seq LIMIT {PAGE_ROWS}) e",
-            rows(&table),
-            rows(&aside)
-        );
-        let page: Vec<WaitingRow> = database.bulk_value(&query).await?;
-        let Some(seq) = page.iter().map(|row| row.seq).max() else { return Ok(present) };
-        last_seq = seq;
-
-        for topic in BTreeSet::from_iter(logs.iter().map(|log| &log.topic)) {
-            let rows = Vec::from_iter(page.iter().filter(|row| row.topic == *topic));
-            present.extend(find_in_topic(database, client, restore, &rows).await?);
-        }
-    }
+/// The next waiting rows after `last_seq` that meet `condition`.
+async fn read_page(database: &Database<'_>, condition: &str, last_seq: i64) -> Result<Vec<WaitingRow>> {
+    let query = format!(
+        "SELECT coalesce(json_agg(json_build_array(seq, topic, partition, record_offset,
+            coalesce(floor(1000 * extract(epoch FROM record_time))::int8, -1), CASE WHEN id IS NOT NULL THEN {EVENT_HASH} END)), '[]')
+         FROM (SELECT * FROM {} WHERE {condition} AND seq > {last_seq} ORDER BY seq LIMIT {PAGE_ROWS}) e",
+        database.name("")
+    );
+    database.bulk_value(&query).await
 }
 
 /// The `seq` of each of these rows of one topic that has a record at its own place, or elsewhere with its hash.

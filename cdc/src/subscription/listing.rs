@@ -34,7 +34,7 @@ pub async fn pending_events(config: &SubscriptionConfig, key: &str, limit: usize
     let query = format!(
         r#"{LOOKUP} SELECT to_json(ARRAY(SELECT to_json(r) FROM (
             SELECT {FIELDS}, (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head
-                WHERE lane = e.lane AND seq < e.seq ORDER BY head.seq LIMIT 1) AS "blockedBy"
+                WHERE lane = e.lane AND +seq < e.seq ORDER BY +head.seq LIMIT 1) AS "blockedBy"
             FROM {table} e WHERE {is_match} ORDER BY e.seq LIMIT {limit}) r ORDER BY seq))"#
     );
     database.value(&query).await

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use super::schema::TYPE_NAME;
 use crate::admin::lookup::{Row, Term, time_and_error};
 use crate::postgres::PostgresUrl;
 use crate::postgres::profile::LOOKUP;
@@ -20,11 +19,22 @@ pub struct Received {
     pub events: Vec<WaitingEvent>,
     /// The topic, the partition and the offset from which every passed record is known to have been delivered.
     pub delivered_from: Vec<(String, i32, i64)>,
-    /// The topic, partition and offset of the sought events that were ignored or discarded, with `true` for the latter.
-    pub skipped: Vec<(String, i32, i64, bool)>,
-    /// The latest time at which a worker that takes every type may have taken an event. It is `None` if the tables do not
-    /// show that, or if they do not show the skipped events.
-    pub any_type_taken_ms: Option<i64>,
+    /// The topic, partition and offset of the sought events that were skipped, with the reason.
+    pub skipped: Vec<(String, i32, i64, SkipReason)>,
+    /// Whether `skipped` is complete. It is not if the ids are in another header than `id`.
+    pub shows_skipped: bool,
+}
+
+/// The reason why a delivered event was not handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SkipReason {
+    /// Its type has no handler yet, and the first one will get it.
+    SetAside,
+    /// Its type has no handler, and only a redelivery brings it back.
+    Ignored,
+    /// A person has discarded it.
+    Discarded,
 }
 
 /// A record whose state is wanted.
@@ -61,8 +71,6 @@ pub struct WaitingEvent {
     pub blocked_by: Option<i64>,
     /// Whether it matches the term, and not only a position.
     pub is_match: bool,
-    /// Whether it waits for a worker to request its type.
-    pub is_set_aside: bool,
     /// Whether an open transaction has taken it.
     pub is_taken: bool,
 }
@@ -89,36 +97,23 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
     let [table, offsets, checkpoints] = ["", "_offsets", "_checkpoints"].map(|suffix| database.name(suffix));
     let (fields, is_match) = term.sql(["key", "id", "type", "payload"], &["tracingspancontext"]);
     let is_known = r#"(topic, partition, record_offset) IN (SELECT topic, partition, "offset" FROM known)"#;
-    let rows = |source: &str, states: &str, condition: &str| {
-        format!(
-            "(SELECT topic AS source, {fields}, {}, seq, partition, record_offset AS offset, attempts,
-                {is_match} IS TRUE AS is_match, {states}
-            FROM {source} e WHERE {condition} AND ({is_known} OR {is_match}) ORDER BY {is_known} DESC, seq LIMIT {})",
-            time_and_error("record_time"),
-            sought.len() + term.limit
-        )
-    };
-    let states = format!(
-        "false AS is_set_aside, e.xmax IN (SELECT transactionid FROM pg_locks WHERE granted) IS TRUE AS is_taken,
-         (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head WHERE lane = e.lane ORDER BY head.seq LIMIT 1) AS blocked_by"
+    // A take also locks the key's next event.
+    let events = format!(
+        "SELECT topic AS source, {fields}, {}, seq, partition, record_offset AS offset, attempts, {is_match} IS TRUE AS is_match,
+            (e.xmax IN (SELECT transactionid FROM pg_locks WHERE granted) AND coalesce(first_seq = seq, true)) IS TRUE AS is_taken,
+            CASE WHEN first_attempts > 0 THEN first_seq END AS blocked_by
+         FROM (SELECT *, xmax FROM {table} e WHERE {is_known} OR {is_match} ORDER BY {is_known} DESC, seq LIMIT {}) e
+         LEFT JOIN LATERAL (SELECT seq, attempts FROM {table} WHERE lane = e.lane ORDER BY +seq LIMIT 1) head (first_seq, first_attempts) ON true",
+        time_and_error("record_time"),
+        sought.len() + term.limit
     );
-    let [aside, types, take_time] = ["_aside", "_types", "_take_time"].map(|suffix| database.name(suffix));
-    // The types that the service has never requested have most of these rows, and their records are still in the topics.
-    let names = format!(
-        "name = ANY (ARRAY(SELECT {TYPE_NAME} FROM known e UNION SELECT '' UNION SELECT name FROM {types} WHERE requested_at IS NOT NULL))"
+    let skipped = database.sql(
+        r#"ARRAY(SELECT json_build_array(topic, partition, "offset",
+                CASE WHEN is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END)
+            FROM known JOIN {table_skipped} ON fingerprint = {table_fingerprint}(topic, partition, "offset", id, type)
+            LEFT JOIN {table_types} USING (name))"#,
     );
-    let events = format!("{} UNION ALL {}", rows(&table, &states, "true"), rows(&aside, "true, false, NULL", &names));
-    let skipped = format!(
-        r#"ARRAY(SELECT json_build_array(topic, partition, "offset", is_discarded) FROM known
-                JOIN {} ON fingerprint = {}(topic, partition, "offset", id, type))"#,
-        database.name("_skipped"),
-        database.name("_fingerprint")
-    );
-    // A sought record has no id from another header, so its fingerprint would not be found.
-    let any_type_taken = match config.id_header.as_deref() {
-        None | Some("id") => format!("(SELECT last_value * 1000 FROM {take_time})"),
-        Some(_) => "NULL".to_owned(),
-    };
+    let shows_skipped = matches!(config.id_header.as_deref(), None | Some("id"));
     let is_of_known = "(topic, partition) IN (SELECT topic, partition FROM known)";
     let query = format!(
         r#"{LOOKUP} WITH known AS (
@@ -127,7 +122,7 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
             'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets} WHERE {is_of_known}),
             'delivered_from', ARRAY(SELECT json_build_array(topic, partition, min(next_offset)) FROM {checkpoints}
                 WHERE {is_of_known} GROUP BY topic, partition),
-            'events', ARRAY(SELECT to_json(r) FROM ({events}) r), 'skipped', {skipped}, 'any_type_taken_ms', {any_type_taken})"#,
+            'events', ARRAY(SELECT to_json(r) FROM ({events}) r), 'skipped', {skipped}, 'shows_skipped', {shows_skipped})"#,
         literal(&serde_json::json!(sought).to_string())
     );
     database.value(&query).await

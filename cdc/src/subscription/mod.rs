@@ -1,18 +1,18 @@
 //! Subscriptions: a topic's records are inserted into a PostgreSQL table, in one transaction with their offsets.
 //!
 //! Offsets, remembered ids, waiting events and the handlers' changes are all in one database, so whatever a crash or a
-//! failover loses, it loses together. `schema.sql` has the tables and the handlers' functions.
+//! failover loses, it loses together. `migrations/` has the tables, and `queue.sql` the handlers' functions.
 //!
 //! Taking an event deletes it. Other workers still see the row until the handler commits, which keeps its key in order
 //! without a lease. A handler records a failure after its rollback, so it needs no savepoint, and errors at commit
-//! count too. Another worker may take the event in between. The failure then waits in a table of its own, so that
-//! recording it never blocks.
+//! count too. A rollback that nobody reports leaves its transaction's id in the row, and counts as a failure too.
 //!
-//! Workers request their event types. Events of other types are set aside in a second table, and return when their type
-//! is requested. `types.sql` has those rules. `workers.sql` has the functions that the generated workers share.
+//! Workers request their event types. Events of other types are skipped, and a new type's first handler gets them from the
+//! topics (`catch_up`). `types.sql` has those rules. `workers.sql` has the functions that the generated workers share.
 
 mod anchor;
 mod batch;
+mod catch_up;
 mod config;
 mod database;
 mod deferred;
@@ -21,20 +21,24 @@ mod delivery;
 mod error;
 mod event_types;
 mod expiry;
+mod filling;
 mod findings;
 mod handlers;
 mod holding;
 mod listing;
 mod lookup;
 mod maintenance;
+mod monitor;
 mod offsets;
 mod position;
 mod queue;
 mod reader;
 mod redelivery;
 mod redelivery_sql;
+mod removal;
 mod repeats;
 mod retention;
+mod room;
 mod schema;
 mod senders;
 mod session;
@@ -51,18 +55,19 @@ pub use config::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX, SubscriptionConfig,
 pub use database::check_setup;
 pub use deletions::{Deletion, Deletions};
 pub use error::SubscriptionError;
-pub use event_types::{EventType, EventTypes, TypeState, event_types, ignore};
+pub use event_types::{EventType, EventTypes, TypeState, WAITING_KEYS_MAX, event_types, ignore};
 pub use expiry::ExpiredTopic;
+pub use filling::{Filling, KeyShare};
 pub use handlers::Holder;
 pub use listing::{PendingEvent, pending_events};
-pub use lookup::{Received, Sought, WaitingEvent, received};
+pub use lookup::{Received, SkipReason, Sought, WaitingEvent, received};
 pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets, reset};
 pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
 pub use redelivery::{Choice, Plan, Redelivered, Redelivery, TypeCounts};
 pub use repeats::recognized_age;
 pub use retention::{RETAINED_TOPICS, ReceivedUntil};
 pub use schema::setup_steps;
-pub(crate) use schema::{COMMENT as TABLE_COMMENT, function_names, table_names};
+pub(crate) use schema::{COMMENT as TABLE_COMMENT, TRIGGER, function_names, table_names};
 pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
 pub use supervisor::run;

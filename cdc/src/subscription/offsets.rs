@@ -207,12 +207,8 @@ async fn prepare_repeats(
         true => format!("DELETE FROM {ids} i USING {TABLE} c WHERE i.hash = c.hash"),
         false => format!("DELETE FROM {TABLE} c USING {ids} i WHERE i.hash = c.hash"),
     });
-    for table in staging::waiting_tables(database) {
-        let is_chosen = format!("{} AND {CONTENT} IN (SELECT content FROM {TABLE})", staging::has_chosen_key());
-        statements.push(format!("DELETE FROM {table} e WHERE {is_chosen}"));
-    }
-    let [recount, types] = ["_recount", "_types"].map(|suffix| database.name(suffix));
-    statements.push(format!("SELECT {recount}(ARRAY(SELECT name FROM {types} WHERE set_aside > 0))"));
+    let is_chosen = format!("{} AND {CONTENT} IN (SELECT content FROM {TABLE})", staging::has_chosen_key());
+    statements.push(format!("DELETE FROM {} e WHERE {is_chosen}", database.name("")));
     let is_skipped = staging::is_skipped(database);
     statements.push(staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {is_skipped}")));
     database.bulk_value::<Option<u64>>(&statements.join(";\n")).await.map(drop)

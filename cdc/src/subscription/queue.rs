@@ -5,16 +5,20 @@ use serde::{Deserialize, Serialize};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::filling::Filling;
 use super::handlers::Holder;
 use super::undone_events::{self, UndoneEvents};
-use super::{schema, staging};
 use crate::postgres::quoting::literal;
 
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
 pub(super) const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
     e.partition, e.record_offset AS offset, e.attempts, left(e.error, 2000) AS error,
     greatest(extract(epoch FROM now() - e.received_at) * 1000, 0)::bigint AS "ageMs",
+    greatest(extract(epoch FROM now() - least(e.record_time, e.received_at)) * 1000, 0)::bigint AS "sentAgeMs",
     (extract(epoch FROM least(greatest(e.retry_at, now()), now() + '100 years') - now()) * 1000)::bigint AS "retryInMs""#;
+
+/// A condition that an index serves.
+const IS_FAILING: &str = "retry_at IS NOT NULL AND attempts > 0";
 
 /// The events that wait for a handler.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
@@ -30,6 +34,8 @@ pub struct Queue {
     pub failing_events: Vec<QueuedEvent>,
     /// The session that has held an event for longest.
     pub holder: Option<Holder>,
+    /// The keys that fill the table, if it is full.
+    pub filling: Option<Filling>,
     /// The events that are held because a restore has removed them from their topics.
     pub held: Option<UndoneEvents>,
     /// The events that were handled although their sender has lost them.
@@ -61,6 +67,8 @@ pub struct QueuedEvent {
     pub error: Option<String>,
     /// The time since its delivery.
     pub age_ms: u64,
+    /// The time since it was sent, which includes its wait in the topic.
+    pub sent_age_ms: u64,
     /// The time until it can be taken again.
     pub retry_in_ms: u64,
     /// The number of later events with its key; 0 in the result of a retry or discard.
@@ -98,7 +106,12 @@ pub struct Affected {
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
-    Queue::read(&Database::open(config).await?, limit).await
+    let database = Database::open(config).await?;
+    let mut queue = Queue::read(&database, limit).await?;
+    if queue.pending >= config.pending_max {
+        queue.filling = Filling::read(&database, queue.pending).await?;
+    }
+    Ok(queue)
 }
 
 /// The topics of the selected events.
@@ -108,51 +121,45 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
 pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Result<Vec<String>> {
     let database = Database::open(config).await?;
     let condition = condition(config, selection);
-    let tables = selected_tables(&database, selection);
-    let topics =
-        Vec::from_iter(tables.iter().map(|table| format!("SELECT DISTINCT topic FROM {table} WHERE {condition}")));
-    database.value(&format!("SELECT to_json(ARRAY({}))", topics.join(" UNION "))).await
+    database
+        .value(&format!("SELECT to_json(ARRAY(SELECT DISTINCT topic FROM {} WHERE {condition}))", database.name("")))
+        .await
 }
 
-/// Ends the backoff of events, wakes the workers, and lists at most `limit` of the events. It skips those that a
+/// Puts events at the front of the retries, wakes the workers, and lists at most `limit` of the events. It skips those that a
 /// handler has taken.
 ///
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    let table = config.table.quoted();
-    let free = format!("SELECT seq FROM {table} WHERE {} FOR UPDATE SKIP LOCKED", condition(config, selection));
-    let update =
-        format!("WITH changed AS (UPDATE {table} e SET retry_at = now() WHERE seq IN ({free}) RETURNING {FIELDS})");
-    change(&Database::open(config).await?, selection, &update, limit).await
+    let database = Database::open(config).await?;
+    let (table, condition, never) = (config.table.quoted(), condition(config, selection), database.sql("{never}"));
+    let free = format!(
+        "SELECT seq FROM {table} WHERE {condition} AND retry_at IS DISTINCT FROM {never} FOR UPDATE SKIP LOCKED"
+    );
+    let update = format!(
+        "WITH changed AS (UPDATE {table} e SET retry_at = 'epoch' WHERE seq = ANY (ARRAY({free})) RETURNING {FIELDS})"
+    );
+    change(&database, selection, &update, limit).await
 }
 
 /// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
-/// An event that is set aside can be selected only by its `seq`.
 ///
 /// # Errors
 /// As [`retry`], or if a handler holds one of the events for ten seconds.
 pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
     let database = Database::open(config).await?;
     let (table, condition) = (config.table.quoted(), condition(config, selection));
-
-    let [aside, skipped, types, fingerprint] =
-        ["_aside", "_skipped", "_types", "_fingerprint"].map(|it| database.name(it));
-    let aside_condition = if matches!(selection, Selection::Events(_)) { &condition } else { "false" };
-    let columns = "seq, id, type, key, topic, partition, record_offset, attempts, error, received_at, retry_at, lane";
-    // Deliveries wait for the lock, so it is not held without need while the deletion waits for a handler.
+    let [skipped, identity] =
+        ["{table_skipped}", "{fingerprint} AS fingerprint, {variant} AS variant"].map(|it| database.sql(it));
+    // A take locks a key's events in this order too.
     let delete = format!(
-        "SELECT {} WHERE EXISTS (SELECT FROM {aside} WHERE {aside_condition});
-         WITH waiting AS (DELETE FROM {table} WHERE {condition} RETURNING {columns}),
-         aside AS (DELETE FROM {aside} WHERE {aside_condition} RETURNING {columns}, name),
-         counted AS (UPDATE {types} t SET set_aside = greatest(set_aside - a.events, 0)
-            FROM (SELECT name, count(*) AS events FROM aside GROUP BY name) a WHERE t.name = a.name),
-         discarded AS (TABLE waiting UNION ALL SELECT {columns} FROM aside),
-         noted AS (INSERT INTO {skipped} (fingerprint, lane, name, is_discarded)
-            SELECT {fingerprint}(topic, partition, record_offset, id, type), coalesce(lane, 0), '', true FROM discarded
-            ON CONFLICT DO NOTHING),
-         changed AS (SELECT {FIELDS} FROM discarded e)",
-        schema::lock(&config.table)
+        "WITH discarded AS (
+            DELETE FROM {table} e WHERE seq = ANY (ARRAY(SELECT seq FROM {table} WHERE {condition} ORDER BY seq FOR UPDATE))
+            RETURNING {FIELDS}, {identity}),
+         noted AS (INSERT INTO {skipped} (fingerprint, variant, name, is_discarded)
+            SELECT fingerprint, variant, '', true FROM discarded ON CONFLICT DO NOTHING),
+         changed AS (TABLE discarded)"
     );
     change(&database, selection, &delete, limit).await
 }
@@ -173,43 +180,37 @@ impl Queue {
 
     pub(super) async fn read(database: &Database<'_>, limit: u32) -> Result<Self> {
         let table = database.name("");
+        // The counts read only the indexes.
+        let backlog = format!(
+            "(SELECT count(*) FROM {table} later WHERE later.lane = e.lane) - (e.lane IS NOT NULL)::int AS backlog"
+        );
         let [held, handled] = ["held", "handled"].map(|state| undone_events::summary(database, state));
         let query = format!(
-            "WITH lanes AS (
-                SELECT min(seq) AS seq, count(*) - 1 AS backlog, bool_or(attempts > 0) AS is_failing FROM {table}
-                GROUP BY coalesce(lane, seq))
-             SELECT json_build_object('pending', coalesce(sum(backlog + 1), 0), 'failing', count(*) FILTER (WHERE is_failing),
+            "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
+             WITH failing AS MATERIALIZED (SELECT seq, {backlog} FROM {table} e WHERE {IS_FAILING})
+             SELECT json_build_object('pending', (SELECT count(*) FROM {table}), 'failing', (SELECT count(*) FROM failing),
                 'held', {held}, 'handledUndone', {handled},
-                'oldest', (SELECT r FROM (
-                    SELECT {FIELDS}, backlog FROM (SELECT * FROM lanes ORDER BY seq LIMIT 1) l JOIN {table} e USING (seq)) r),
+                'oldest', (SELECT r FROM (SELECT {FIELDS}, {backlog} FROM {table} e ORDER BY seq LIMIT 1) r),
                 'failingEvents', ARRAY(SELECT to_json(r) FROM (
-                    SELECT {FIELDS}, backlog FROM (SELECT * FROM lanes WHERE is_failing ORDER BY backlog DESC, seq LIMIT {limit}) l
-                    JOIN {table} e USING (seq)) r ORDER BY backlog DESC, seq))
-             FROM lanes"
+                    SELECT {FIELDS}, backlog FROM (SELECT * FROM failing ORDER BY backlog DESC, seq LIMIT {limit}) f
+                    JOIN {table} e USING (seq)) r ORDER BY backlog DESC, seq))"
         );
         let queue: Self = database.value(&query).await?;
         // A taken event counts as pending until its handler commits.
-        let holder = if queue.pending > 0 { Holder::find(database, "true").await? } else { None };
+        let holder = if queue.pending > 0 { Holder::find(database, None).await? } else { None };
         Ok(Self { holder, ..queue })
     }
 }
 
 fn condition(config: &SubscriptionConfig, selection: &Selection) -> String {
-    let failing = |key: &str| format!("attempts > 0 AND key = {}", literal(key));
+    let failing = |key: &str| format!("{IS_FAILING} AND key = {}", literal(key));
     match selection {
         Selection::Events(numbers) => format!("seq = ANY (ARRAY{numbers:?}::bigint[])"),
         Selection::Key(key) => failing(key),
         Selection::KeyWithBacklog(key) => {
             format!("lane IN (SELECT lane FROM {} WHERE {})", config.table.quoted(), failing(key))
         }
-        Selection::Failing => "attempts > 0".to_owned(),
-    }
-}
-
-fn selected_tables(database: &Database<'_>, selection: &Selection) -> Vec<String> {
-    match selection {
-        Selection::Events(_) => staging::waiting_tables(database),
-        _ => vec![database.name("")],
+        Selection::Failing => IS_FAILING.to_owned(),
     }
 }
 
@@ -223,8 +224,8 @@ async fn change(database: &Database<'_>, selection: &Selection, statements: &str
             'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {limit}))",
         literal(&config.table.name)
     );
-    let changed = database.value(&statements).await;
-    match (changed, Holder::find(database, &condition(config, selection)).await.unwrap_or_default()) {
+    let changed = database.bulk_value(&statements).await;
+    match (changed, Holder::find(database, Some(&condition(config, selection))).await.unwrap_or_default()) {
         (Err(error), Some(holder)) => Err(SubscriptionError::Unavailable(format!("{error}: {holder}"))),
         (changed, holder) => Ok(Affected { holder, ..changed? }),
     }

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 use super::batch::HEADER_OVERHEAD_BYTES;
 use super::config::SubscriptionConfig;
+use super::database::Database;
+use super::error::Result;
 use crate::memory::{self, Loan};
 
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -111,10 +113,25 @@ impl Reader {
     }
 
     /// Waits until this subscription may use the memory for large batches, at least until its next poll.
-    pub(super) async fn take_turn(&mut self) {
+    async fn take_turn(&mut self) {
         if self.turn.is_none() {
             self.turn = TURN.acquire().await.ok().map(|permit| (permit, Instant::now()));
         }
+    }
+
+    /// A batch is copied several times on its way, so a large one waits for its turn. A connection never shrinks its
+    /// buffers, so such a batch also gets a temporary one.
+    pub(super) async fn prepare_write<'a>(
+        &mut self,
+        config: &'a SubscriptionConfig,
+        bytes: usize,
+    ) -> Result<Option<Database<'a>>> {
+        if bytes <= 2 * batch_bytes() {
+            return Ok(None);
+        }
+        let temporary = self.outside_turn(Database::connect(config)).await?;
+        self.take_turn().await;
+        Ok(Some(temporary))
     }
 
     /// Runs a request that needs no turn. If the database is slow, the turn passes to the other subscriptions meanwhile.

@@ -19,9 +19,9 @@ use super::findings::Findings;
 use super::offsets::list_topics;
 use super::position::Log;
 use super::redelivery_sql::{
-    counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting,
+    counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting, note_handled,
+    revive_types,
 };
-use super::schema::{self, SEQUENCE};
 use super::staging::{self, Staging, TABLE};
 use super::{store, topics};
 use crate::postgres::quoting::literal;
@@ -81,8 +81,6 @@ pub struct TypeCounts {
     pub events: u64,
     /// The number of those that a worker has taken before.
     pub handled_before: u64,
-    /// The number of those that a worker for every type may have taken, which may have had no handler.
-    pub taken: u64,
     /// The number of events that a person has discarded, and that will be delivered again.
     pub discarded: u64,
     /// The number of events that will be delivered again, and are not remembered. They may have been handled.
@@ -141,7 +139,7 @@ impl<'a> Redelivery<'a> {
 
         let statements = format!(
             "SET LOCAL idle_in_transaction_session_timeout = '{CONFIRMATION_TIME}'; {}; {}; {}",
-            mark_histories(&database, choice.is_ignored, choice.is_discarded),
+            mark_histories(&database, choice),
             mark_waiting(&database, "waiting"),
             counting(&database, &choice.ids)
         );
@@ -175,24 +173,18 @@ impl<'a> Redelivery<'a> {
         staging::stop_deliveries(database).await?;
         copy_delivered(database, &client, choice, &mut ends).await?;
 
-        let [table, aside, recount] = ["", "_aside", "_recount"].map(|suffix| database.name(suffix));
-        let sequence = literal(&database.name(SEQUENCE));
         let statements = [
-            format!("SELECT {}", schema::lock(&database.config.table)),
+            database.sql("SELECT {table_lock}()"),
+            revive_types(database, choice),
             delete_outdated(database),
-            mark_histories(database, choice.is_ignored, choice.is_discarded),
+            mark_histories(database, choice),
             lock_waiting(database),
             mark_waiting(database, "still-waiting"),
             format!("DELETE FROM {TABLE} WHERE history IN ('still-waiting', 'without-handler')"),
             delete_needless(),
-            // Logical replication copies the rows without the sequence.
-            format!(
-                "SELECT setval({sequence}, last) FROM greatest((SELECT max(seq) FROM {table}), (SELECT max(seq) FROM {aside})) last
-                 WHERE last > coalesce(pg_sequence_last_value({sequence}), 0)"
-            ),
+            note_handled(database),
             insertion(database),
             staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {}", staging::is_skipped(database))),
-            format!("SELECT {recount}(ARRAY(SELECT name FROM {} WHERE set_aside > 0))", database.name("_types")),
             format!("SELECT pg_notify({}, '')", literal(&database.config.table.name)),
             format!(
                 "SELECT json_build_object('count', count(*), 'held_keys', current_setting('pillion.held_keys')::json)

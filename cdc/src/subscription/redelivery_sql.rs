@@ -1,26 +1,46 @@
 //! The statements of a redelivery. They act on the copied records in the temporary table of `staging`.
 
 use super::database::Database;
+use super::redelivery::Choice;
 use super::schema::{EVENT_COLUMNS, SEQUENCE, TYPE_NAME};
 use super::staging::{self, CONTENT, TABLE};
-use crate::postgres::quoting::{do_block, literal};
+use crate::postgres::quoting::{do_block, literal, text_array};
 
 /// The most types that a plan counts separately.
 const LISTED_TYPES_MAX: u32 = 1000;
 
-/// Marks the records that were ignored or discarded, and those whose type is ignored now. If only ignored or discarded
-/// events are chosen, it deletes the others.
-pub(super) fn mark_histories(database: &Database<'_>, is_ignored: bool, is_discarded: bool) -> String {
-    let [skipped, types, workers, take_time] =
-        ["_skipped", "_types", "_workers", "_take_time"].map(|suffix| database.name(suffix));
-    let is_skipped = staging::is_skipped(database);
+/// A query for the given-up types that a choice of ignored events names. The redelivery takes those types up again.
+fn revived_types(database: &Database<'_>, choice: &Choice) -> String {
+    let names = text_array(if choice.is_ignored { &choice.types[..] } else { &[] });
     format!(
-        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' ELSE 'ignored' END
-         FROM {skipped} s WHERE c.history IS NULL AND {is_skipped};
+        "SELECT name FROM {} WHERE is_given_up AND requested_at IS NOT NULL AND name = ANY ({names})",
+        database.name("_types")
+    )
+}
+
+/// Takes the revived types up again. Their events that were ignored after the count are added too, so that none is left out.
+pub(super) fn revive_types(database: &Database<'_>, choice: &Choice) -> String {
+    let (types, revived) = (database.name("_types"), revived_types(database, choice));
+    format!(
+        "UPDATE {TABLE} e SET is_newer = false WHERE is_newer AND {TYPE_NAME} IN ({revived});
+         UPDATE {types} SET is_given_up = false WHERE name IN ({revived}) AND name IN (SELECT {TYPE_NAME} FROM {TABLE} e)"
+    )
+}
+
+/// Marks the records that were set aside, ignored or discarded, and those whose type is unwanted. If only ignored or
+/// discarded events are chosen, it deletes the others.
+pub(super) fn mark_histories(database: &Database<'_>, choice: &Choice) -> String {
+    let [skipped, types, wanted] = ["_skipped", "_types", "_wanted"].map(|suffix| database.name(suffix));
+    let (is_skipped, is_set_aside) = (staging::is_skipped(database), database.sql("{is_set_aside}"));
+    let Choice { is_ignored, is_discarded, .. } = choice;
+    format!(
+        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'waiting' ELSE 'ignored' END
+         FROM {skipped} s LEFT JOIN {types} USING (name) WHERE c.history IS NULL AND {is_skipped};
          DELETE FROM {TABLE} WHERE ({is_ignored} OR {is_discarded})
             AND (history = 'ignored' AND {is_ignored} OR history = 'discarded' AND {is_discarded}) IS NOT TRUE;
-         UPDATE {TABLE} e SET history = 'without-handler' WHERE {TYPE_NAME} IN (SELECT name FROM {types} WHERE ignored_by IS NOT NULL)
-            AND (SELECT to_timestamp(last_value) FROM {take_time}) < (SELECT requested_at FROM {workers}) - interval '15 seconds'"
+         UPDATE {TABLE} e SET history = 'without-handler' WHERE history IS DISTINCT FROM 'waiting'
+            AND {TYPE_NAME} <> ALL ((SELECT {wanted}())::text[]) AND {TYPE_NAME} NOT IN ({})",
+        revived_types(database, choice)
     )
 }
 
@@ -36,31 +56,34 @@ pub(super) fn delete_outdated(database: &Database<'_>) -> String {
 
 /// Gives this history to the records whose events are waiting.
 pub(super) fn mark_waiting(database: &Database<'_>, history: &str) -> String {
-    let tables = staging::waiting_tables(database);
-    let contents =
-        tables.iter().map(|table| format!("SELECT {CONTENT} FROM {table} e WHERE {}", staging::has_chosen_key()));
+    let (table, has_chosen_key) = (database.name(""), staging::has_chosen_key());
     format!(
-        "UPDATE {TABLE} SET history = '{history}' WHERE content IN ({})",
-        Vec::from_iter(contents).join(" UNION ALL ")
+        "UPDATE {TABLE} SET history = '{history}' WHERE content IN (SELECT {CONTENT} FROM {table} e WHERE {has_chosen_key})"
+    )
+}
+
+/// Notes that the remaining records without another history were handled, in case their sender turns out to have lost them.
+pub(super) fn note_handled(database: &Database<'_>) -> String {
+    format!(
+        "UPDATE {} i SET was_handled = true FROM {TABLE} c
+         WHERE i.hash = c.hash AND i.was_handled IS NULL AND coalesce(c.history, 'waiting') = 'waiting'",
+        database.name("_ids")
     )
 }
 
 /// Returns the counts for each type, and those of the `ids` that no record has.
 pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
-    let [remembered, take_time] = ["_ids", "_take_time"].map(|suffix| database.name(suffix));
+    let remembered = database.name("_ids");
     let ids = literal(&serde_json::json!(ids).to_string());
     format!(
         "WITH events AS (
-            SELECT left({TYPE_NAME}, 255) AS name, coalesce(history, CASE WHEN i.hash IS NULL THEN 'unknown'
-                WHEN record_time - interval '2 seconds' <= (SELECT to_timestamp(last_value) FROM {take_time}) THEN 'taken'
-                ELSE 'handled' END) AS history
+            SELECT left({TYPE_NAME}, 255) AS name, coalesce(history, CASE WHEN i.hash IS NULL THEN 'unknown' ELSE 'handled' END) AS history
             FROM {TABLE} e LEFT JOIN {remembered} i USING (hash)),
          listed AS (SELECT name FROM events GROUP BY name ORDER BY count(*) DESC, name LIMIT {LISTED_TYPES_MAX})
          SELECT json_build_array(
             ARRAY(SELECT json_build_object('name', coalesce(listed.name, ''),
                     'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'without-handler')),
-                    'handledBefore', count(*) FILTER (WHERE history IN ('handled', 'taken')),
-                    'taken', count(*) FILTER (WHERE history = 'taken'),
+                    'handledBefore', count(*) FILTER (WHERE history = 'handled'),
                     'discarded', count(*) FILTER (WHERE history = 'discarded'),
                     'unknown', count(*) FILTER (WHERE history = 'unknown'),
                     'waiting', count(*) FILTER (WHERE history = 'waiting'),
@@ -70,8 +93,8 @@ pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
     )
 }
 
-/// Waits briefly for the running handlers of the records' keys, and keeps further ones from starting. The newest events
-/// are locked first, or a worker could always be one event ahead.
+/// Waits briefly for the running handlers of the records' keys, and keeps further ones from starting. The oldest events
+/// are locked first, as by a take, which would otherwise deadlock with this.
 /// The setting `pillion.held_keys` gets a JSON array with some of the keys whose handlers did not finish.
 pub(super) fn lock_waiting(database: &Database<'_>) -> String {
     let rows =
@@ -79,10 +102,10 @@ pub(super) fn lock_waiting(database: &Database<'_>) -> String {
     do_block(&format!(
         "BEGIN
             PERFORM set_config('lock_timeout', '5s', true), set_config('pillion.held_keys', '[]', true);
-            PERFORM {rows} ORDER BY seq DESC FOR UPDATE;
+            PERFORM {rows} ORDER BY seq FOR UPDATE;
          EXCEPTION WHEN lock_not_available THEN
             PERFORM set_config('pillion.held_keys', to_json(ARRAY(SELECT key FROM (
-                SELECT {rows} EXCEPT SELECT * FROM (SELECT {rows} ORDER BY seq DESC FOR UPDATE SKIP LOCKED) free) held
+                SELECT {rows} EXCEPT SELECT * FROM (SELECT {rows} ORDER BY seq FOR UPDATE SKIP LOCKED) free) held
                 WHERE key IS NOT NULL LIMIT 100))::text, true);
          END"
     ))
@@ -103,39 +126,35 @@ pub(super) fn delete_needless() -> String {
 /// A waiting event that follows one of them in its key gets a new number too, unless a handler has it. All new numbers
 /// are above those of the events that are being handled, so no key is handled twice at once. Timestamps may fall within
 /// a partition, so the partitions are merged by the highest timestamp so far.
+///
+/// Each key's first new row is ready, and checks for earlier events if its key had any.
 pub(super) fn insertion(database: &Database<'_>) -> String {
-    let [table, aside, types, wanted] = ["", "_aside", "_types", "_wanted"].map(|suffix| database.name(suffix));
+    let table = database.name("");
     let sequence = literal(&database.name(SEQUENCE));
     let place = "lane, topic, partition, record_offset, record_time";
     format!(
         "WITH events AS (
             SELECT hash, NULL::bigint AS seq, {place} FROM {TABLE}
             UNION ALL SELECT NULL, seq, {place} FROM {table} WHERE lane IN (SELECT lane FROM {TABLE})
-            UNION ALL SELECT NULL, seq, {place} FROM {aside} WHERE lane IN (SELECT lane FROM {TABLE})
          ), ranked AS (
             SELECT hash, seq, lane, row_number() OVER (ORDER BY merge_time NULLS FIRST, topic, partition, record_offset) AS rank
             FROM (SELECT *, max(record_time) OVER (PARTITION BY topic, partition ORDER BY record_offset) AS merge_time FROM events) e
          ), placed AS (
-            SELECT hash, seq, min(rank) FILTER (WHERE seq IS NULL) OVER (PARTITION BY lane) AS first_added,
+            SELECT hash, seq, lane, min(rank) FILTER (WHERE seq IS NULL) OVER (PARTITION BY lane) AS first_added,
+                count(seq) OVER (PARTITION BY lane) > 0 AS had_events,
                 CASE WHEN seq IS NULL THEN rank ELSE max(rank) FILTER (WHERE seq IS NOT NULL) OVER (PARTITION BY lane ORDER BY seq) END AS place
             FROM ranked
          ), numbered AS MATERIALIZED (
-            SELECT hash, seq, nextval({sequence}) AS new_seq FROM (SELECT * FROM placed WHERE place >= first_added ORDER BY place, seq) p
-         ), added AS (
-            SELECT new_seq, t.name, e.* FROM numbered JOIN {TABLE} e USING (hash)
-            LEFT JOIN {types} t ON t.name = {TYPE_NAME} AND t.set_aside > 0
-                AND (t.name <> ALL ((SELECT {wanted}())::text[]) OR EXISTS (SELECT FROM {aside} a WHERE a.name = t.name AND a.lane = e.lane))
+            SELECT hash, seq, nextval({sequence}) AS new_seq, had_events, lane IS NULL OR place = first_added AS is_first
+            FROM (SELECT * FROM placed WHERE place >= first_added ORDER BY place, seq) p
          ), overtaken AS (
             DELETE FROM {table} WHERE seq IN (SELECT seq FROM {table} WHERE seq IN (SELECT seq FROM numbered) FOR UPDATE SKIP LOCKED)
             RETURNING *
-         ), renumbered AS (
-            UPDATE {aside} a SET seq = n.new_seq FROM numbered n WHERE a.seq = n.seq
-         ), added_aside AS (
-            INSERT INTO {aside} (name, seq, {EVENT_COLUMNS}) SELECT name, new_seq, {EVENT_COLUMNS} FROM added WHERE name IS NOT NULL
          )
-         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error) OVERRIDING SYSTEM VALUE
-         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL FROM added WHERE name IS NULL
-         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error FROM overtaken JOIN numbered USING (seq)
+         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error, retry_at, ready_at, earlier_from) OVERRIDING SYSTEM VALUE
+         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL, NULL, CASE WHEN is_first THEN statement_timestamp() END, CASE WHEN is_first AND had_events THEN 0 END
+         FROM numbered JOIN {TABLE} USING (hash)
+         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error, retry_at, NULL, NULL FROM overtaken JOIN numbered USING (seq)
          ORDER BY 1"
     )
 }

@@ -1,5 +1,9 @@
 //! The steps that set up a subscription's tables and functions, and their names.
 
+use std::sync::LazyLock;
+
+use regex_lite::{Captures, Regex};
+
 use crate::postgres::TableName;
 use crate::postgres::quoting::{identifier, literal};
 use crate::setup::migration::{self, Migration};
@@ -9,82 +13,151 @@ use crate::setup::{Object, Setup, Step, ownership, roles};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the tables and functions. Raise it with each change of them. Released workers must keep working.
-pub(super) const REVISION: u32 = 6;
+pub(super) const REVISION: u32 = 7;
 /// The suffix of the table of undone events, which only pillion uses.
 pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
 pub(super) const INSTALLED_REVISION: &str =
     "coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)')::int, 1)";
 /// The suffixes of the names of the tables that every revision has.
-pub(super) const TABLES: [&str; 6] = ["", "_failures", "_owner", "_offsets", "_checkpoints", "_ids"];
+pub(super) const TABLES: [&str; 5] = ["", "_owner", "_offsets", "_checkpoints", "_ids"];
+/// The suffixes of the tables for event types.
+pub(super) const TYPE_TABLES: [&str; 3] = ["_types", "_workers", "_skipped"];
+/// The suffixes of the tables and functions that only earlier revisions have.
+const FORMER_TABLES: [&str; 2] = ["_failures", "_aside"];
+const FORMER_FUNCTIONS: [&str; 4] = ["_track", "_recount", "_return", "_drop"];
 /// The suffix that PostgreSQL gives to the sequence of `seq`.
 pub(super) const SEQUENCE: &str = "_seq_seq";
+pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
 /// The suffixes of the names of the functions that every revision has. Each declares the revision.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
-/// The suffixes of the tables, the sequence and the functions for event types.
-pub(super) const TYPE_TABLES: [&str; 4] = ["_types", "_workers", "_aside", "_skipped"];
-pub(super) const TYPE_SEQUENCE: &str = "_take_time";
-pub(super) const TYPE_FUNCTIONS: [&str; 11] = [
+/// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
+pub(super) const ADDED_FUNCTIONS: [&str; 24] = [
+    "_previous",
+    "_rolled_back",
+    "_attach",
+    "_promote",
+    "_ready_types",
+    "_claim",
+    "_touched",
+    "_fail_rollbacks",
     "_take_types",
+    "_fingerprint",
+    "_variant",
+    "_wanted",
+    "_skip",
+    "_sort",
+    "_declare",
     "_request",
     "_ignore",
-    "_declare",
-    "_sort",
-    "_wanted",
-    "_track",
-    "_recount",
-    "_return",
-    "_drop",
-    "_fingerprint",
+    "_lock",
+    "_insert",
+    "_catch_up",
+    "_tidy",
+    "_heartbeat",
+    "_attempt",
+    "_abort",
 ];
-/// The suffixes of the sequence and the functions for workers.
-pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
-pub(super) const WORKER_FUNCTIONS: [&str; 3] = ["_heartbeat", "_attempt", "_abort"];
-const INDEXES: [&str; 6] = ["_lane", "_retry", "_checkpoints_age", "_ids_age", "_aside_name", "_skipped_age"];
+/// The trigger that gives a deleted event's turn to its successor.
+pub(crate) const TRIGGER: &str = "pillion_promote";
 
-/// The number of a type's events that can be set aside. A type that was never requested then becomes ignored, and any
-/// other type pauses the delivery.
-pub(super) const SET_ASIDE_MAX: u64 = 100_000;
 /// The columns that come from a record.
 pub(super) const EVENT_COLUMNS: &str =
     "id, type, key, payload, encoding, headers, tracingspancontext, topic, partition, record_offset, record_time, lane";
 /// The name under which workers request a row `e`.
 pub(super) const TYPE_NAME: &str = "coalesce(nullif(e.type, ''), e.topic)";
-/// The rows `e` of the delivery function's arrays, numbered by `n`. In FROM, unnest would first copy each array into a
-/// tuple store.
-const BATCH: &str = "(
-            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists)::jsonb,
+
+/// The placeholders of the SQL files that stand for fixed texts. A text may contain the placeholders that follow it.
+const FRAGMENTS: [(&str, &str); 20] = [
+    // A queue's statistics are always stale, so these settings keep the plans on the indexes.
+    (
+        "{index_plans}",
+        "SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan",
+    ),
+    (
+        "{batch_parameters}",
+        "hashes uuid[], ids text[], types text[], keys text[],
+    payloads text[], encodings text[], header_lists text[], contexts text[], topic_names text[], partitions integer[],
+    offsets bigint[], times timestamptz[], lanes bigint[]",
+    ),
+    (
+        "{batch_arguments}",
+        "hashes, ids, types, keys, payloads, encodings, header_lists, contexts, topic_names, partitions, offsets, times, lanes",
+    ),
+    // The rows `e` of those arrays and of `seqs`, numbered by `n`. In FROM, unnest would first copy each array.
+    (
+        "{batch}",
+        "(
+            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists),
                 unnest(contexts), unnest(topic_names), unnest(partitions), unnest(offsets), unnest(times), unnest(lanes),
-                generate_series(1, cardinality(hashes))
-        ) e ({event_columns}, n)";
+                unnest(seqs), generate_series(1, cardinality(hashes))
+        ) e ({event_columns}, seq, n)",
+    ),
+    // The call that records the rows `e` as skipped.
+    (
+        "{skip}",
+        "{table_skip}(array_agg(e.seq), array_agg({type_name}),
+        array_agg({fingerprint}), array_agg({variant}), array_agg(e.topic), array_agg(e.record_time))",
+    ),
+    ("{fingerprint}", "{table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)"),
+    ("{variant}", "{table_variant}(e.lane, e.id, e.payload, e.record_time)"),
+    // The numbers of the queues of `types`, and whether a row `e` is due in one of them, after that queue's bookmark.
+    ("{queues}", "(SELECT generate_series(0, 3 * cardinality(types) - 1) AS queue) queues"),
+    (
+        "{is_due}",
+        r#"e.ready_at IS NOT NULL AND {indexed_type} = types[queue / 3 + 1] COLLATE "C"
+                AND CASE WHEN e.retry_at IS NULL THEN 0 WHEN e.attempts <= 1 THEN 1 ELSE 2 END = queue % 3
+                AND {due_time} BETWEEN coalesce(bookmarks[queue + 1], '-infinity')
+                    AND CASE queue % 3 WHEN 0 THEN 'infinity' ELSE statement_timestamp() END"#,
+    ),
+    ("{due_time}", "coalesce(e.retry_at, e.ready_at)"),
+    // An index entry has a limited size, and a requested type has at most 255 bytes.
+    ("{indexed_type}", r#"left({type_name}, 256) COLLATE "C""#),
+    (
+        "{pages_read}",
+        "pg_stat_get_xact_blocks_fetched('{table}'::regclass) + pg_stat_get_xact_blocks_fetched('{table_ready}'::regclass)",
+    ),
+    (
+        "{unreported}",
+        "'its transaction was rolled back without a reason: the worker may have crashed, or ignored an SQL error'",
+    ),
+    // Some drivers cannot read an infinite time.
+    ("{never}", "timestamptz '9999-01-01 00:00+00'"),
+    ("{catching_up}", "ARRAY(SELECT name FROM {table_types} WHERE catching_up_since IS NOT NULL)"),
+    // Whether the skipped events of a row of the types are set aside, so that a catch-up delivers them. It can be null.
+    (
+        "{is_set_aside}",
+        "(catching_up_since IS NOT NULL
+                OR requested_at IS NULL AND NOT is_given_up AND first_skipped_at > now() - {catch_up_time})",
+    ),
+    ("{catch_up_time}", "interval '7 days'"),
+    // A worker counts as running for this time after a request.
+    ("{running_time}", "interval '15 seconds'"),
+    ("{event_columns}", EVENT_COLUMNS),
+    ("{type_name}", TYPE_NAME),
+];
 /// The first key of the advisory lock. It spells `pill`.
 const LOCK_CLASS: i32 = 0x7069_6c6c;
 
 /// The changes of the tables: the revision, the suffixes of the objects that it has added, and its SQL.
-const MIGRATIONS: [(u32, &[&str], &str); 4] = [
+const MIGRATIONS: [(u32, &[&str], &str); 5] = [
     (
         1,
-        &[
-            "",
-            "_failures",
-            "_owner",
-            "_offsets",
-            "_checkpoints",
-            "_ids",
-            "_lane",
-            "_retry",
-            "_checkpoints_age",
-            "_ids_age",
-        ],
+        &["", "_owner", "_offsets", "_checkpoints", "_ids", "_retry", "_checkpoints_age", "_ids_age"],
         include_str!("migrations/001_events.sql"),
     ),
-    (
-        3,
-        &["_types", "_workers", "_take_time", "_aside", "_skipped", "_aside_name", "_skipped_age"],
-        include_str!("migrations/003_event_types.sql"),
-    ),
+    (3, &["_types", "_workers", "_skipped", "_skipped_age"], include_str!("migrations/003_event_types.sql")),
     (4, &[WORKER_SEQUENCE], include_str!("migrations/004_worker_version.sql")),
     (5, &[UNDONE_TABLE], include_str!("migrations/005_undone_events.sql")),
+    (7, &["_key", "_unchecked", "_ready"], include_str!("migrations/007_queue.sql")),
+];
+/// The files with the functions, in the order in which they are created.
+const FUNCTION_FILES: [&str; 5] = [
+    include_str!("queue.sql"),
+    include_str!("types.sql"),
+    include_str!("delivery.sql"),
+    include_str!("workers.sql"),
+    include_str!("revision.sql"),
 ];
 
 /// The steps that create or migrate the tables and functions of the subscription that delivers to `table`.
@@ -95,59 +168,53 @@ pub fn setup_steps(table: &TableName, setup: &Setup) -> Vec<Step> {
         sql: expand(sql, table),
     });
     let migrate = migration::statement(&expand("{installed_revision}", table), REVISION, &migrations);
-    let functions = expand(include_str!("functions.sql"), table).trim_end().to_owned();
+    let comment = |name: &TableName| format!("COMMENT ON TABLE {} IS {};", name.quoted(), literal(COMMENT));
+    let comments = Vec::from_iter(tables(table, &[&TABLES[..], &TYPE_TABLES].concat()).iter().map(comment)).join("\n");
+    let functions = expand(&FUNCTION_FILES.join("\n"), table).trim_end().to_owned();
     let mut steps = roles::login(setup);
     steps.extend(schema_step(table));
-    steps.push(Step::new(Object::Subscription(table.clone()), [migrate, functions]));
+    steps.push(Step::new(Object::Subscription(table.clone()), [migrate, comments, functions]));
     for (role, is_worker) in [(&setup.role, false), (&setup.worker_role, true)] {
         let step =
             |role: &String| Step::new(Object::Privileges(role.clone()), [grants(table, role, is_worker).join("\n")]);
         steps.extend(role.iter().map(step));
     }
-    steps.push(ownership::of_tables(table_names(table), &function_names(table), setup.owner.as_deref()));
+    let own_tables = tables(table, &[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE]].concat());
+    let own_functions = Vec::from_iter(FUNCTIONS.iter().chain(&ADDED_FUNCTIONS).map(|suffix| object(table, suffix)));
+    steps.push(ownership::of_tables(own_tables, &own_functions, setup.owner.as_deref()));
     steps
 }
 
-/// Replaces the placeholders of an SQL file.
-fn expand(template: &str, table: &TableName) -> String {
+/// Replaces the placeholders of an SQL text. `{table_ids}` is the qualified name with that suffix, and `{index_key}` the plain one.
+pub(super) fn expand(template: &str, table: &TableName) -> String {
+    static NAME: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\{(table|index)([a-z_]*)\}").expect("the expression is valid"));
     let tables = TYPE_TABLES.map(|suffix| format!("TABLE {}", object(table, suffix)));
-    let added_functions = [&TYPE_FUNCTIONS[..], &WORKER_FUNCTIONS].concat();
-    let functions = added_functions.iter().map(|suffix| format!("FUNCTION {}", object(table, suffix)));
-    let added_objects = Vec::from_iter(tables.into_iter().chain(functions).map(|name| literal(&name)));
+    let functions = ADDED_FUNCTIONS.map(|suffix| format!("FUNCTION {}", object(table, suffix)));
+    let added_objects = Vec::from_iter(tables.iter().chain(&functions).map(|name| literal(name)));
     let installed =
         format!("coalesce((SELECT {INSTALLED_REVISION} FROM pg_proc WHERE oid = to_regproc('{{table_take}}')), 0)");
-    let mut sql = template.to_owned();
-    // A value may contain the placeholders that follow it.
-    for (placeholder, value) in [
-        ("{types.sql}", include_str!("types.sql")),
-        ("{workers.sql}", include_str!("workers.sql")),
-        ("{adoption.sql}", include_str!("adoption.sql")),
-        ("{batch}", BATCH),
-        ("{event_columns}", EVENT_COLUMNS),
-        ("{type_name}", TYPE_NAME),
-        ("{added_objects}", &added_objects.join(", ")),
+    let own_fragments = [
+        ("{added_objects}", &*added_objects.join(", ")),
         ("{type_tables}", &list(table, &TYPE_TABLES)),
-        ("{added_functions}", &list(table, &added_functions)),
-        ("{set_aside_max}", &SET_ASIDE_MAX.to_string()),
+        ("{added_functions}", &list(table, &ADDED_FUNCTIONS)),
         ("{lock}", &lock(table)),
         ("{comment}", &literal(COMMENT)),
+        ("{trigger}", TRIGGER),
         ("{channel}", &literal(&table.name)),
         ("{sequence}", &literal(&object(table, SEQUENCE))),
         ("{revision}", &REVISION.to_string()),
         ("{installed_revision}", &installed),
-    ] {
-        sql = sql.replace(placeholder, value);
+    ];
+    let mut sql = template.to_owned();
+    for (placeholder, text) in FRAGMENTS.into_iter().chain(own_fragments) {
+        sql = sql.replace(placeholder, text);
     }
-    let sequences = [TYPE_SEQUENCE, WORKER_SEQUENCE];
-    for suffix in
-        [&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE], &sequences, &FUNCTIONS, &added_functions, &INDEXES].concat()
-    {
-        sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
-    }
-    for suffix in INDEXES {
-        sql = sql.replace(&format!("{{index{suffix}}}"), &identifier(&format!("{}{suffix}", table.name)));
-    }
-    sql
+    let name = |found: &Captures<'_>| match &found[1] {
+        "table" => object(table, &found[2]),
+        _ => identifier(&format!("{}{}", table.name, &found[2])),
+    };
+    NAME.replace_all(&sql, name).into_owned()
 }
 
 /// The quoted and qualified name of the table or function with this suffix.
@@ -155,20 +222,23 @@ pub(super) fn object(table: &TableName, suffix: &str) -> String {
     format!("{}.{}", identifier(&table.schema), identifier(&format!("{}{suffix}", table.name)))
 }
 
-/// The call that takes the lock for adding events, or for moving them between the tables. Handlers never take it.
+/// The call that takes the lock for adding or skipping events. Handlers never take it.
 pub(super) fn lock(table: &TableName) -> String {
     format!("pg_advisory_xact_lock({LOCK_CLASS}, {}::regclass::oid::integer)", literal(&object(table, "")))
 }
 
-/// The names of all tables of the subscription that delivers to `table`, beginning with that one.
+/// The names of all tables that any revision has for the subscription that delivers to `table`, beginning with that one.
 pub(crate) fn table_names(table: &TableName) -> Vec<TableName> {
-    let suffixes = TABLES.iter().chain(&TYPE_TABLES).chain(&[UNDONE_TABLE]);
-    suffixes.map(|suffix| TableName { name: format!("{}{suffix}", table.name), ..table.clone() }).collect()
+    tables(table, &[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE], &FORMER_TABLES].concat())
 }
 
-/// The quoted and qualified names of its functions.
+/// The quoted and qualified names of all functions that any revision has.
 pub(crate) fn function_names(table: &TableName) -> Vec<String> {
-    FUNCTIONS.iter().chain(&TYPE_FUNCTIONS).chain(&WORKER_FUNCTIONS).map(|suffix| object(table, suffix)).collect()
+    FUNCTIONS.iter().chain(&ADDED_FUNCTIONS).chain(&FORMER_FUNCTIONS).map(|suffix| object(table, suffix)).collect()
+}
+
+fn tables(table: &TableName, suffixes: &[&str]) -> Vec<TableName> {
+    suffixes.iter().map(|suffix| TableName { name: format!("{}{suffix}", table.name), ..table.clone() }).collect()
 }
 
 /// The privileges of a login of pillion's that does not own the tables, or of the workers' role.
@@ -179,7 +249,7 @@ pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<Stri
     let mut grants = vec![format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema))];
     if is_worker {
         grants.extend([
-            grant("SELECT, INSERT, UPDATE, DELETE ON", &TABLES[..2]),
+            grant("SELECT, UPDATE, DELETE ON", &[""]),
             grant("EXECUTE ON FUNCTION", &FUNCTIONS[..2]),
             grant("SELECT (name) ON", &["_owner"]),
         ]);
@@ -191,11 +261,11 @@ pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<Stri
             grant("USAGE, UPDATE ON SEQUENCE", &[SEQUENCE]),
         ]);
     }
-    // Both need these, because a worker's request moves events, and pillion reads the workers' version.
+    // Both need these, because a worker's request skips events, and pillion reads the workers' version.
     grants.extend([
         grant("SELECT, INSERT, UPDATE, DELETE ON", &TYPE_TABLES),
-        grant("SELECT, UPDATE ON SEQUENCE", &[TYPE_SEQUENCE, WORKER_SEQUENCE]),
-        grant("EXECUTE ON FUNCTION", &[&TYPE_FUNCTIONS[..], &WORKER_FUNCTIONS].concat()),
+        grant("SELECT, UPDATE ON SEQUENCE", &[WORKER_SEQUENCE]),
+        grant("EXECUTE ON FUNCTION", &ADDED_FUNCTIONS),
     ]);
     grants
 }

@@ -16,11 +16,12 @@ use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
 use super::position::{Log, Position};
-use super::repeats;
+use super::room::Room;
 use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{self, Positions, Store};
 use super::topics::{self, Topics};
+use super::{catch_up, repeats};
 use crate::undone::UndoneError;
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
@@ -33,7 +34,6 @@ const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(600);
 /// The time for which a retry must run to end a pause, so that the status does not flap.
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
-const FULL_DELAY_MIN: Duration = Duration::from_millis(20);
 
 struct Session<'a> {
     config: &'a SubscriptionConfig,
@@ -88,7 +88,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
     }
     let expired = stored.iter().filter(|(log, position)| position.next_offset < log.start);
     status.update(|it| it.expired_topics = expired.map(|(log, _)| log.topic.clone()).collect());
-    let delivery = Delivery::start(config, store, &client, stored, findings).await?;
+    let delivery = Delivery::start(config, &store, &client, stored, findings).await?;
     status.update(|it| it.sessions += 1);
     let session = Session {
         config,
@@ -103,6 +103,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
     let Err(error) = tokio::select! {
         ended = session.deliver(delivery) => ended,
         ended = session.watch_topics(&topics, findings) => ended,
+        ended = catch_up::run(database, &session.client, &store, findings, status) => ended,
         never = session.copy_offsets() => match never {},
     };
     // If the tables are gone, the group is the only record of what was delivered.
@@ -182,37 +183,31 @@ impl Session<'_> {
     async fn deliver(&self, mut delivery: Delivery<'_>) -> Result<!> {
         let [started, mut flushed, mut active] = [Instant::now(); 3];
         let was_paused = self.status.update(|it| it.state == SubscriptionState::Paused);
-        let count = format!("SELECT count(*) FROM {}", self.database.name(""));
-        // The table is counted only when this session may have filled it. Events that return may exceed the limit.
-        let (mut room, mut delay) = (0, FULL_DELAY_MIN);
+        let mut room = Room::of_table(self.config);
         while !self.topics_changed.is_cancelled() {
             self.config.senders.require_no_rewind()?;
             if self.config.senders.rewinds() != self.rewinds {
                 break;
             }
-            let types = self.status.event_types();
-            if types.at_limit(self.config.pending_max).is_some() {
+            if room.is_used_up() {
                 delivery.rest();
-                room = 0;
-            } else if room == 0 {
-                delivery.rest();
-                room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);
+                room.measure(self.database).await?;
             }
-            let state = match room {
-                0 => SubscriptionState::Full,
-                _ if self.problem.is_some() => SubscriptionState::Degraded,
-                _ => SubscriptionState::Delivering,
+            let state = match room.is_used_up() {
+                true => SubscriptionState::Full,
+                false if self.problem.is_some() => SubscriptionState::Degraded,
+                false => SubscriptionState::Delivering,
             };
-            if room == 0 {
+            if room.is_used_up() {
+                self.status.update(|it| it.full_at = Some(std::time::Instant::now()));
                 delivery.stop_fetching();
-                sleep(delay).await;
-                delay = CHECK_INTERVAL.min(delay * 2);
+                room.wait().await;
             } else {
-                let counts = delivery.poll(&types).await?;
+                let counts = delivery.poll(&self.status.event_types()).await?;
                 if counts.delivered + counts.duplicates + counts.deferred > 0 {
                     active = Instant::now();
                 }
-                (room, delay) = (self.count(&counts, room), FULL_DELAY_MIN);
+                self.count(&counts, &mut room);
             }
             if (!was_paused || started.elapsed() >= RECOVERY_TIME)
                 && self.status.set(state, self.problem.clone()) != self.problem
@@ -227,7 +222,7 @@ impl Session<'_> {
             }
             if flushed.elapsed() >= (active.elapsed() / 4).clamp(CHECK_INTERVAL, IDLE_INTERVAL_MAX) {
                 delivery.rest();
-                room = self.count(&delivery.flush().await?, room);
+                self.count(&delivery.flush().await?, &mut room);
                 self.status.update(|it| it.has_caught_up = delivery.has_caught_up());
                 flushed = Instant::now();
             }
@@ -235,13 +230,13 @@ impl Session<'_> {
         Err(SubscriptionError::Changed)
     }
 
-    /// Adds a write to the status, and returns the room that is certainly left in the table.
-    fn count(&self, counts: &Counts, room: u64) -> u64 {
+    /// Adds a write to the status, and subtracts it from the table's room.
+    fn count(&self, counts: &Counts, room: &mut Room) {
         self.status.update(|status| {
             status.delivered += counts.delivered;
             status.duplicates += counts.duplicates;
         });
-        room.saturating_sub(counts.delivered)
+        room.occupy(counts.delivered, counts.bytes);
     }
 
     /// This also notices an unreachable cluster, which the consumer retries without an error.
@@ -259,11 +254,30 @@ impl Session<'_> {
                 if findings.have_changed(&self.client).await? {
                     self.topics_changed.cancel();
                 }
+                self.measure_lag().await;
                 last_slow_check = Instant::now();
             }
             // A large cluster is listed less often.
             interval = (started.elapsed() * 50).clamp(CHECK_INTERVAL, CHECK_INTERVAL * 10);
         }
+    }
+
+    /// Asks a cluster in another process for the ends of the topics. A broker in this process reports the lag by itself.
+    async fn measure_lag(&self) {
+        if self.status.update(|it| it.is_lag_reported) {
+            return;
+        }
+        let (offsets, mut lag) = (self.offsets.lock().clone(), 0);
+        for partitions in offsets.chunk_by(|one, other| one.topic == other.topic) {
+            // The check of the topics reports a deleted one.
+            let Ok(ends) = self.client.admin().list_stable_offsets(&partitions[0].topic).await else { return };
+            let lag_of = |stored: &CommittedOffset| {
+                let end = ends.iter().find(|end| end.partition == stored.partition)?.offset?;
+                u64::try_from(end - stored.offset).ok()
+            };
+            lag += partitions.iter().filter_map(lag_of).sum::<u64>();
+        }
+        self.status.update(|it| it.set_lag(lag));
     }
 
     /// The group serves lag monitoring and reveals lost tables. Its failures do not affect delivery.

@@ -9,7 +9,7 @@ use pillion_client::{Admin, Assignment, Client, ClientError, ConsumedRecord, Off
 use tokio::time::Instant;
 
 use super::batch::{Batch, record_bytes};
-use super::database::Database;
+use super::database::{Database, placeholders};
 use super::error::{Result, SubscriptionError};
 use super::position::Log;
 use super::reader::Reader;
@@ -17,7 +17,8 @@ use super::schema::EVENT_COLUMNS;
 use crate::postgres::profile::HOLD_LOCK;
 use crate::postgres::quoting::identifier;
 
-/// The temporary table. It has the columns of an event, its `hash` among the remembered ids, and its [`CONTENT`].
+/// The temporary table. It has the columns of an event, its `hash` among the remembered ids, its [`CONTENT`],
+/// and its `variant` among the skipped events.
 pub(super) const TABLE: &str = "pg_temp.pillion_chosen";
 /// A digest by which a row `e` of any table is recognized as the same event.
 pub(super) const CONTENT: &str = "sha256(convert_to(row(e.topic, coalesce(e.id, e.partition || '/' || e.record_offset), e.type, e.key, e.payload)::text, 'UTF8'))";
@@ -50,7 +51,7 @@ pub(super) async fn begin(database: &Database<'_>) -> Result<()> {
     let create = format!(
             "BEGIN; {HOLD_LOCK} SET LOCAL idle_in_transaction_session_timeout = '1h';
              CREATE TEMPORARY TABLE {TABLE} ON COMMIT DROP AS
-                SELECT NULL::uuid AS hash, NULL::bytea AS content, NULL::text AS history, false AS is_newer, {EVENT_COLUMNS}
+                SELECT NULL::uuid AS hash, NULL::bytea AS content, NULL::bigint AS variant, NULL::text AS history, false AS is_newer, {EVENT_COLUMNS}
                 FROM {} WITH NO DATA;
              ALTER TABLE {TABLE} ADD PRIMARY KEY (hash), ALTER is_newer SET DEFAULT false",
             database.name("")
@@ -71,11 +72,11 @@ impl<'a> Staging<'a> {
     pub(super) fn new(database: &'a Database<'a>, client: &Client, keeps_payloads: bool) -> Self {
         let values = EVENT_COLUMNS.replace("headers", "headers::jsonb");
         let values = if keeps_payloads { values } else { values.replace("payload", "NULL") };
-        let parameters = Vec::from_iter((1..=13).map(|number| format!("${number}"))).join(", ");
+        let (parameters, variant) = (placeholders(13), database.sql("{variant}"));
         // A topic may have an event twice, and the first copy counts.
         let insert = format!(
-            "WITH inserted AS (INSERT INTO {TABLE} (hash, content, {EVENT_COLUMNS})
-                SELECT hash, {CONTENT}, {values} FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}) ON CONFLICT DO NOTHING)
+            "WITH inserted AS (INSERT INTO {TABLE} (hash, content, variant, {EVENT_COLUMNS})
+                SELECT hash, {CONTENT}, {variant}, {values} FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}) ON CONFLICT DO NOTHING)
              SELECT 1"
         );
         Self { database, admin: client.admin(), reader: Reader::new(database.config, client), insert, unreadable: 0 }
@@ -159,21 +160,17 @@ impl<'a> Staging<'a> {
     }
 }
 
-/// The tables in which events wait.
-pub(super) fn waiting_tables(database: &Database<'_>) -> Vec<String> {
-    ["", "_aside"].iter().map(|suffix| database.name(suffix)).collect()
-}
-
-/// A condition that holds if the row `e` of a waiting table has the key of a copied record. It saves computing digests.
+/// A condition that holds if the row `e` of the table of events has the key of a copied record. It saves computing digests.
 pub(super) fn has_chosen_key() -> String {
     format!("EXISTS (SELECT FROM {TABLE} k WHERE coalesce(k.lane, 0) = coalesce(e.lane, 0))")
 }
 
-/// A condition that holds if the row `s` of the skipped events belongs to the copied record `c`.
+/// A condition that holds if the row `s` of the skipped events belongs to the copied record `c`. Earlier revisions
+/// have stored the lane as the variant.
 pub(super) fn is_skipped(database: &Database<'_>) -> String {
     let fingerprint = database.name("_fingerprint");
     format!(
-        "s.fingerprint = {fingerprint}(c.topic, c.partition, c.record_offset, c.id, c.type) AND s.lane = coalesce(c.lane, 0)"
+        "s.fingerprint = {fingerprint}(c.topic, c.partition, c.record_offset, c.id, c.type) AND s.variant IN (c.variant, coalesce(c.lane, 0))"
     )
 }
 
@@ -183,7 +180,7 @@ pub(super) fn forget_skipped(database: &Database<'_>, selection: &str) -> String
     let [skipped, types] = ["_skipped", "_types"].map(|suffix| database.name(suffix));
     format!(
         "WITH forgotten AS (DELETE FROM {skipped} s {selection} RETURNING s.name, s.is_discarded), counted AS (
-            UPDATE {types} t SET ignored = greatest(t.ignored - f.events, 0)
+            UPDATE {types} t SET skipped = greatest(t.skipped - f.events, 0)
             FROM (SELECT name, count(*) AS events FROM forgotten WHERE NOT is_discarded GROUP BY name) f WHERE t.name = f.name)
          SELECT count(*) FROM forgotten"
     )

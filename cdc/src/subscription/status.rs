@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -23,7 +23,7 @@ pub enum SubscriptionState {
     Waiting,
     /// It delivers records as they arrive.
     Delivering,
-    /// The table has `max.pending` events, or too many are set aside, so the backlog stays in the topics.
+    /// The table has reached `max.pending` or `max.table.bytes`, so the backlog stays in the topics.
     Full,
     /// An operator has to act. The subscription is retried meanwhile.
     Paused,
@@ -69,8 +69,41 @@ pub struct SubscriptionSnapshot {
     pub advanced_at: Option<Instant>,
     /// Whether events have arrived faster than the workers took them during the last minutes.
     pub is_backlog_growing: bool,
-    /// The offsets that wait in its topics, if the broker is in this process.
+    /// The offsets that wait in its topics, once they have been measured.
     pub lag: Option<u64>,
+    /// Whether a broker in this process reports `lag`.
+    pub is_lag_reported: bool,
+    /// The time since which offsets have waited while it could not deliver.
+    pub lagging_since: Option<Instant>,
+    /// The time at which delivery last waited for room in the table.
+    pub full_at: Option<Instant>,
+}
+
+impl SubscriptionSnapshot {
+    /// The part of the backlog that is only in the topics: the lag, and the events that a catch-up has yet to deliver.
+    pub fn backlog_in_topics(&self) -> Option<u64> {
+        let catching_up = self.types.all.iter().filter(|event_type| event_type.is_catching_up);
+        Some(self.lag? + catching_up.map(|event_type| event_type.set_aside).sum::<u64>())
+    }
+
+    /// The age of the oldest unhandled event. For one that is still in its topic, it counts from the end of the delivery.
+    pub fn oldest_unhandled(&self) -> Option<Duration> {
+        let in_table = self.queue.as_ref().and_then(|queue| queue.oldest.as_ref());
+        let in_table = in_table.map(|event| Duration::from_millis(event.sent_age_ms));
+        in_table.max(self.lagging_since.map(|time| time.elapsed()))
+    }
+
+    pub(super) fn set_lag(&mut self, lag: u64) {
+        let is_reading = matches!(
+            self.state,
+            SubscriptionState::Delivering
+                | SubscriptionState::Degraded
+                | SubscriptionState::Full
+                | SubscriptionState::Standby
+        );
+        self.lag = Some(lag);
+        self.lagging_since = (lag > 0 && !is_reading).then(|| self.lagging_since.unwrap_or_else(Instant::now));
+    }
 }
 
 /// A shared handle to a subscription's status.
@@ -113,9 +146,12 @@ impl SubscriptionStatus {
         self.update(|status| status.queue.iter_mut().for_each(|queue| queue.handled_undone = None));
     }
 
-    /// Sets the number of offsets that wait in its topics.
+    /// Lets a broker in this process report the number of offsets that wait in its topics.
     pub fn set_lag(&self, lag: u64) {
-        self.update(|status| status.lag = Some(lag));
+        self.update(|status| {
+            status.is_lag_reported = true;
+            status.set_lag(lag);
+        });
     }
 
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut SubscriptionSnapshot) -> T) -> T {
@@ -126,6 +162,9 @@ impl SubscriptionStatus {
     pub(super) fn set(&self, state: SubscriptionState, error: Option<String>) -> Option<String> {
         let mut status = self.snapshot.lock();
         status.state = state;
+        if state == SubscriptionState::Delivering {
+            status.lagging_since = None;
+        }
         std::mem::replace(&mut status.error, error)
     }
 }

@@ -4,14 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use tokio_postgres::types::{Json, ToSql, Type};
+use tokio::sync::Mutex;
+use tokio_postgres::types::{FromSqlOwned, Json, ToSql, Type};
 
 use super::batch::Batch;
-use super::database::Database;
+use super::database::{Database, placeholders};
 use super::error::{Result, SubscriptionError};
 use super::position::{Checkpoint, Position};
+use super::schema;
 use crate::postgres::ControlError;
-use crate::postgres::quoting::literal;
+use crate::postgres::quoting::{literal, text_array};
 
 /// A row of the ids with this hash has the time before which delivered events were forgotten. It expires like the others.
 pub(super) const IDS_LOST: uuid::Uuid = uuid::Uuid::nil();
@@ -21,10 +23,10 @@ pub(super) type Positions = BTreeMap<(String, i32), Position>;
 
 pub(super) struct Store<'a> {
     database: &'a Database<'a>,
-    token: i64,
+    /// The delivery and a catch-up write in turns, and each holds this during its write.
+    token: Mutex<i64>,
     /// The regular expression for the topics that were subscribed at the last start.
     pub(super) selection: Option<String>,
-    deliver: String,
 }
 
 pub(super) async fn positions(database: &Database<'_>) -> Result<Positions> {
@@ -42,35 +44,70 @@ impl<'a> Store<'a> {
             rand::random::<i64>()
         );
         let (token, selection) = database.value::<Option<_>>(&claim).await?.ok_or(SubscriptionError::Fenced)?;
-        let parameters: Vec<_> = (1..=16).map(|number| format!("${number}")).collect();
-        let deliver = format!("SELECT {}({})", database.name("_deliver"), parameters.join(","));
-        Ok((Self { database, token, selection, deliver }, positions(database).await?))
+        Ok((Self { database, token: Mutex::new(token), selection }, positions(database).await?))
     }
 
     /// Inserts the events and advances the positions. Returns the number of events that were not duplicates.
-    /// A connection never shrinks its buffers, so a large batch uses a `temporary` one.
     pub(super) async fn deliver(
-        &mut self,
+        &self,
         batch: Batch<'_>,
         positions: &[&Position],
         temporary: Option<&Database<'_>>,
     ) -> Result<usize> {
-        let (old, new, positions) = (self.token, rand::random::<i64>(), Json(positions));
-        let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> =
-            vec![(&old, Type::INT8), (&new, Type::INT8), (&positions, Type::JSONB)];
-        parameters.extend(batch.columns());
-        let duplicates = temporary.unwrap_or(self.database).call(&self.deliver, &parameters).await.and_then(|row| {
-            row.try_get::<_, Option<Vec<i64>>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)
-        });
-        self.token = new;
+        let positions = Json(positions);
+        let arguments = [(&positions as _, Type::JSONB)].into_iter().chain(batch.columns()).collect();
+        let duplicates = self.write("_deliver", arguments, temporary, |_| true).await;
         batch.finish(duplicates).await
     }
 
+    /// Inserts those of the events that are set aside for a catch-up, and returns their number. It returns `None`, and
+    /// changes nothing, while a handler has a later event of one of their keys.
+    pub(super) async fn catch_up(&self, batch: &Batch<'_>, temporary: Option<&Database<'_>>) -> Result<Option<u64>> {
+        let count: i64 = self.write("_catch_up", batch.columns().into(), temporary, |count| *count >= 0).await?;
+        Ok(count.try_into().ok())
+    }
+
+    /// Ends the catch-up of these types, unless the database has lost one of its writes.
+    pub(super) async fn end_catch_up(&self, names: &[String]) -> Result<()> {
+        let token = self.token.lock().await;
+        let [owner, types] = ["_owner", "_types"].map(|suffix| self.database.name(suffix));
+        let statements = format!(
+            "SELECT {lock};
+             WITH fence AS (SELECT FROM {owner} WHERE token = {token}),
+             ended AS (UPDATE {types} SET catching_up_since = NULL FROM fence WHERE name = ANY ({names}))
+             SELECT 'true' FROM fence",
+            lock = schema::lock(&self.database.config.table),
+            names = text_array(names),
+        );
+        self.database.value::<Option<bool>>(&statements).await?.map(drop).ok_or(SubscriptionError::Fenced)
+    }
+
+    /// Calls a function that takes the old and the new token before `arguments`, and returns null for an outdated token.
+    async fn write<T: FromSqlOwned>(
+        &self,
+        suffix: &str,
+        arguments: Vec<(&(dyn ToSql + Sync), Type)>,
+        temporary: Option<&Database<'_>>,
+        has_written: fn(&T) -> bool,
+    ) -> Result<T> {
+        let mut token = self.token.lock().await;
+        let (old, new) = (*token, rand::random::<i64>());
+        let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&old, Type::INT8), (&new, Type::INT8)];
+        parameters.extend(arguments);
+        let query = format!("SELECT {}({})", self.database.name(suffix), placeholders(parameters.len()));
+        let row = temporary.unwrap_or(self.database).call(&query, &parameters).await?;
+        let result = row.try_get::<_, Option<T>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)?;
+        if has_written(&result) {
+            *token = new;
+        }
+        Ok(result)
+    }
+
     /// Replaces positions and the selection, and deletes the checkpoints that do not lead to those positions.
-    pub(super) async fn replace(&mut self, positions: &[Position]) -> Result<()> {
-        let token = rand::random();
-        let statement = self.replacement(positions, false, token);
-        self.token = token;
+    pub(super) async fn replace(&self, positions: &[Position]) -> Result<()> {
+        let mut token = self.token.lock().await;
+        let old = std::mem::replace(&mut *token, rand::random());
+        let statement = self.replacement(positions, Some(old), *token);
         self.database.value::<Option<bool>>(&statement).await?.map(drop).ok_or(SubscriptionError::Fenced)
     }
 
@@ -96,13 +133,14 @@ impl<'a> Store<'a> {
             statements
                 .push_str(&format!("INSERT INTO {ids} (hash) SELECT '{IDS_LOST}' WHERE NOT EXISTS (TABLE {ids});"));
         }
-        statements.push_str(&self.replacement(positions, true, rand::random()));
+        statements.push_str(&self.replacement(positions, None, rand::random()));
         self.database.value::<bool>(&statements).await.map(drop)
     }
 
     /// Notices a reset, or a failover behind a pooler, while there is nothing to write.
     pub(super) async fn check_token(&self) -> Result<()> {
-        let query = format!("SELECT 'true' FROM {} WHERE token = {}", self.database.name("_owner"), self.token);
+        let token = self.token.lock().await;
+        let query = format!("SELECT 'true' FROM {} WHERE token = {token}", self.database.name("_owner"));
         self.database.value::<Option<bool>>(&query).await?.map(drop).ok_or(SubscriptionError::Fenced)
     }
 
@@ -122,9 +160,10 @@ impl<'a> Store<'a> {
         self.database.value(&query).await
     }
 
-    /// A reset deletes all checkpoints of its partitions, so that no rewind delivers what it has skipped.
-    fn replacement(&self, positions: &[Position], is_reset: bool, token: i64) -> String {
-        let condition = format!("{is_reset} OR token = {}", self.token);
+    /// A reset has no `old_token`. It deletes all checkpoints of its partitions, so that no rewind delivers what it has skipped.
+    fn replacement(&self, positions: &[Position], old_token: Option<i64>, token: i64) -> String {
+        let is_reset = old_token.is_none();
+        let condition = old_token.map_or("true".to_owned(), |old_token| format!("token = {old_token}"));
         let [owner, offsets, checkpoints] = ["_owner", "_offsets", "_checkpoints"].map(|it| self.database.name(it));
         let positions = literal(&serde_json::to_string(positions).expect("positions can be serialized"));
         let selection = self.selection.as_deref().map_or("NULL".to_owned(), literal);

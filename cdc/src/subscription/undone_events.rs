@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use super::schema::{self, EVENT_COLUMNS, SEQUENCE, UNDONE_TABLE};
+use super::schema::UNDONE_TABLE;
 use crate::postgres::quoting::literal;
 
 const EXAMPLES_MAX: u32 = 5;
@@ -61,23 +61,16 @@ pub(super) async fn forget_repeated(database: &Database<'_>) -> Result<()> {
 /// If the database or its tables cannot be used.
 pub async fn release_held(config: &SubscriptionConfig) -> Result<u64> {
     let database = Database::open(config).await?;
-    let [table, aside, ids, undone] = ["", "_aside", "_ids", UNDONE_TABLE].map(|suffix| database.name(suffix));
-    let sequence = literal(&database.name(SEQUENCE));
-    // An event whose id is remembered has been delivered again. Logical replication copies the rows without the sequence.
-    let statements = format!(
-        "UPDATE {owner} SET token = token; SELECT {lock};
-         SELECT setval({sequence}, last) FROM greatest((SELECT max(seq) FROM {table}), (SELECT max(seq) FROM {aside})) last
-            WHERE last > coalesce(pg_sequence_last_value({sequence}), 0);
-         SELECT pg_notify({channel}, '');
-         WITH held AS (DELETE FROM {undone} WHERE state = 'held' RETURNING hash, event, stored_at),
-         remembered AS (INSERT INTO {ids} (hash) SELECT hash FROM held ON CONFLICT DO NOTHING RETURNING hash),
-         released AS (INSERT INTO {table} ({EVENT_COLUMNS})
-            SELECT {EVENT_COLUMNS} FROM held JOIN remembered USING (hash), jsonb_populate_record(NULL::{table}, event) e
+    // An event whose id is remembered has been delivered again. Its type may have been given up meanwhile.
+    let statements = database.sql(
+        "UPDATE {table_owner} SET token = token; SELECT {table_lock}(), pg_notify({channel}, '');
+         UPDATE {table_workers} SET is_sorted = false;
+         WITH held AS (DELETE FROM {table_undone} WHERE state = 'held' RETURNING hash, event, stored_at),
+         remembered AS (INSERT INTO {table_ids} (hash) SELECT hash FROM held ON CONFLICT DO NOTHING RETURNING hash),
+         released AS (INSERT INTO {table} ({event_columns})
+            SELECT {event_columns} FROM held JOIN remembered USING (hash), jsonb_populate_record(NULL::{table}, event) e
             ORDER BY stored_at, e.seq RETURNING 1)
          SELECT count(*) FROM released",
-        owner = database.name("_owner"),
-        lock = schema::lock(&config.table),
-        channel = literal(&config.table.name),
     );
     database.bulk_value(&statements).await
 }

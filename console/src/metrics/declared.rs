@@ -121,7 +121,7 @@ metrics! {
         SUBSCRIPTION_MISSING_TOPICS = Gauge "pillion_subscription_missing_topics" [subscription]
             "Subscribed topics that do not exist.";
         SUBSCRIPTION_OLDEST_PENDING_SECONDS = Gauge "pillion_subscription_oldest_pending_seconds" [subscription]
-            "Age of the oldest pending event, or 0.";
+            "Time since the oldest unhandled event was sent, or 0.";
         SUBSCRIPTION_PENDING_EVENTS = Gauge "pillion_subscription_pending_events" [subscription]
             "Events that wait for a handler.";
         SUBSCRIPTION_STATE = Gauge "pillion_subscription_state" [subscription, state]

@@ -31,6 +31,6 @@ pub(super) fn write(exposition: &mut Exposition, subscriptions: &[WatchedSubscri
     each(declared::SUBSCRIPTION_PENDING_EVENTS, |it| Some(it.queue.as_ref()?.pending as f64));
     each(declared::SUBSCRIPTION_FAILING_EVENTS, |it| Some(it.queue.as_ref()?.failing as f64));
     each(declared::SUBSCRIPTION_OLDEST_PENDING_SECONDS, |it| {
-        Some(it.queue.as_ref()?.oldest.as_ref().map_or(0.0, |event| event.age_ms as f64 / 1000.0))
+        it.queue.as_ref().map(|_| it.oldest_unhandled().unwrap_or_default().as_secs_f64())
     });
 }

@@ -144,14 +144,14 @@ codes! {
         "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining.",
         "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     HANDLER_MISSING = "handler-missing", Critical, "events wait for a handler",
-        "Events have been set aside for five minutes, because the running workers no longer request their type. It is critical once they have waited for `ui.stuck.time.ms`.",
-        "Start the program that handles them. If you have removed that handler on purpose, run `pillion subscription ignore NAME --type TYPE`.";
+        "Events have held up their keys for a minute, because the running workers no longer request their type.",
+        "Start the program that handles them. If you have removed that handler on purpose, give the type up with `pillion subscription ignore NAME --type TYPE`, or with the SQL function received_events_ignore.";
     TYPE_MISSPELLED = "type-misspelled", Warning, "an event type may be misspelled",
         "No service handles a type that differs from one of this service's types only in case, separators or one letter.",
         "Give the service a handler under the name that is sent. If it does not need these events, run `pillion subscription ignore NAME --type TYPE`.";
-    WORKERS_MIXED = "workers-mixed", Warning, "a worker takes events of every type",
-        "A worker has called `received_events_take` for a minute, although another has requested its event types within the last day.",
-        "Replace that worker's file with the current one. If it has deleted events that another handler needs, `pillion subscription redeliver --help` shows how to redeliver them.";
+    TABLE_FULL = "table-full", Warning, "its table is full, so new events of all keys wait",
+        "The table of events has been at `max.pending` or `max.table.bytes` for 15 s. Further events wait in their topics.",
+        "Fix or add workers for those events, or raise the limit. `pillion subscription failing NAME` lists the failing events.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Replace its worker with the one from `pillion generate worker python`, or that of your language, which gives each handler a time limit.";
     NOTES_MISSING = "notes-missing", Warning, "it cannot store notes in its database",

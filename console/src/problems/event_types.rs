@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use pillion_cdc::subscription::{EventType, EventTypes, TypeState};
+use pillion_cdc::subscription::{EventType, EventTypes, TypeState, WAITING_KEYS_MAX};
 
 use super::problem::age;
-use super::subscriptions::WORKER_TIME;
 use super::{Problem, Subject, codes};
 use crate::watched::Watched;
 
-/// Old and new workers overlap for about this long in an upgrade.
-const OVERLAP_TIME: Duration = Duration::from_secs(60);
+/// A rolling deployment can leave a type without a worker for about this long.
+const DEPLOYMENT_TIME: Duration = Duration::from_secs(60);
 /// Shorter names differ in one letter too often, as `Sent` and `Seen` do.
 const MISTYPED_LENGTH_MIN: usize = 6;
 
@@ -37,19 +36,16 @@ pub(super) fn check(watched: &Watched) -> Vec<Problem> {
 fn problems(subject: &Subject, types: &EventTypes, context: Context<'_>) -> Vec<Problem> {
     let quoted = |name: &str| if context.shows_names { format!("{name:?}") } else { "(hidden)".to_owned() };
     let mut problems = Vec::new();
-    if types.has_mixed_workers {
-        let detail = "it deletes the events for which it has no handler, including those that were set aside";
-        problems.push(codes::WORKERS_MIXED.of(subject, detail).after(OVERLAP_TIME, 0));
-    }
     for event_type in &types.all {
-        let EventType { name, set_aside, .. } = event_type;
-        let problem = if let Some(is_stuck) = lacks_handler(event_type, context.stuck_time) {
+        let EventType { name, waiting_keys, .. } = event_type;
+        let problem = if event_type.state == TypeState::HandlerMissing && event_type.waiting_time() >= DEPLOYMENT_TIME {
             let detail = format!(
-                "no running worker requests the type {}, whose events have been set aside for {} ({set_aside} so far)",
+                "no running worker requests the type {}, whose events have waited for {}. Keys that they hold up: {waiting_keys}{}",
                 quoted(name),
-                age(event_type.set_aside_time())
+                age(event_type.waiting_time()),
+                if *waiting_keys >= WAITING_KEYS_MAX { " or more" } else { "" }
             );
-            codes::HANDLER_MISSING.of(subject, detail).critical_if(is_stuck)
+            codes::HANDLER_MISSING.of(subject, detail).critical_if(context.stuck_time.is_some())
         } else if let Some(similar) = similar_handler(event_type, types, context.everywhere) {
             let detail =
                 format!("no service handles {}, but this one has a handler for {}", quoted(name), quoted(similar));
@@ -60,15 +56,6 @@ fn problems(subject: &Subject, types: &EventTypes, context: Context<'_>) -> Vec<
         problems.push(if context.shows_names { problem.filled("TYPE", name) } else { problem });
     }
     problems
-}
-
-/// If the events of a former handler have waited for longer than a deployment takes, whether they count as stuck.
-fn lacks_handler(event_type: &EventType, stuck_time: Option<Duration>) -> Option<bool> {
-    if event_type.state != TypeState::HandlerMissing || event_type.set_aside == 0 {
-        return None;
-    }
-    let is_stuck = stuck_time.is_some_and(|stuck_time| event_type.set_aside_time() >= stuck_time);
-    (is_stuck || event_type.set_aside_time() >= WORKER_TIME).then_some(is_stuck)
 }
 
 /// The service's type that an unhandled one resembles. Only a command ends this, because the events are lost meanwhile.
@@ -107,11 +94,11 @@ mod tests {
         let row = |&(name, state, minutes): &(&str, TypeState, u64)| EventType {
             name: name.to_owned(),
             state,
-            set_aside: u64::from(minutes > 0),
-            set_aside_ms: Some(minutes * 60_000),
-            ignored: 0,
+            waiting_keys: u64::from(minutes > 0),
+            waiting_ms: Some(minutes * 60_000),
+            ..EventType::default()
         };
-        EventTypes { all: rows.iter().map(row).collect(), is_sorting: true, has_mixed_workers: false }
+        EventTypes { all: rows.iter().map(row).collect(), are_named: true }
     }
 
     fn found(own: &EventTypes, other: &EventTypes, shows_names: bool) -> Vec<Problem> {
@@ -159,22 +146,13 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_for_every_type_beside_others_is_a_warning_after_an_upgrades_overlap() {
-        let mixed = EventTypes { has_mixed_workers: true, ..EventTypes::default() };
-        let [problem] = &found(&mixed, &EventTypes::default(), true)[..] else { panic!("expected one problem") };
-        assert_eq!((problem.severity, problem.delay.map(|delay| delay.time)), (Warning, Some(OVERLAP_TIME)));
-    }
-
-    #[test]
     fn only_the_events_of_a_former_handler_become_stuck() {
         let severities = |state, minutes| {
             let problems = found(&types(&[("Refunded", state, minutes)]), &EventTypes::default(), true);
             Vec::from_iter(problems.iter().map(|problem| problem.severity))
         };
         assert_eq!(severities(TypeState::HandlerMissing, 0), []);
-        assert_eq!(severities(TypeState::HandlerMissing, 4), []);
-        assert_eq!(severities(TypeState::HandlerMissing, 5), [Warning]);
-        assert_eq!(severities(TypeState::HandlerMissing, 15), [Critical]);
+        assert_eq!(severities(TypeState::HandlerMissing, 1), [Critical]);
         assert_eq!(severities(TypeState::NoHandler, 5000), []);
     }
 }

@@ -10,9 +10,11 @@ use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector, WatchedSubscription};
 
 /// Long enough for a deployment of the workers.
-pub(super) const WORKER_TIME: Duration = Duration::from_secs(300);
+const WORKER_TIME: Duration = Duration::from_secs(300);
 /// A topic is usually created by its first event.
 const TOPIC_TIME: Duration = Duration::from_secs(180);
+/// A burst may fill a small table briefly.
+const FULL_TIME: Duration = Duration::from_secs(15);
 const HANDLER_TIME: Duration = Duration::from_secs(60);
 /// The longest pause of workers that are draining a backlog, such as a job that runs every minute.
 const PAUSE_TIME: Duration = Duration::from_secs(120);
@@ -71,10 +73,20 @@ pub(super) fn check(
     let waiting = watched.stuck_time().map(|stuck_time| Waiting { stuck_time, since_advance });
     let subject = Subject::named("subscription", &config.name);
     let mut problems = problems(&subject, &seen, blocker, !config.is_implicit, waiting);
+    if let Some(queue) = seen.queue.as_ref().filter(|_| !config.is_implicit) {
+        problems.extend(table_full(&subject, queue, watched.permits(Role::Administrator)));
+    }
     if seen.state == SubscriptionState::Delivering && config.pattern.is_some() && status.selects_no_topic() {
         problems.extend(unmatched(&subject, &published_topics(watched), config.topic_filter(), watched.stuck_time()));
     }
     problems
+}
+
+/// Keys and types are users' data, so only some viewers see them.
+pub(super) fn table_full(subject: &Subject, queue: &Queue, shows_keys: bool) -> Option<Problem> {
+    let filling = queue.filling.as_ref()?;
+    let keys = if shows_keys { format!("; {filling}") } else { String::new() };
+    Some(codes::TABLE_FULL.of(subject, format!("it has {} events{keys}", queue.pending)).after(FULL_TIME, 0))
 }
 
 fn published_topics(watched: &Watched) -> Vec<String> {
@@ -147,11 +159,7 @@ pub(super) fn problems(
         SubscriptionState::Waiting => vec![stalled(error).warning_for(STALL_TIME, progress)],
         SubscriptionState::Starting => vec![stalled(error).after(STALL_TIME, progress)],
         SubscriptionState::Full if needs_worker => {
-            let cause = match seen.types.at_limit(0) {
-                Some(_) => "too many events of one type are set aside, or its table has reached max.pending",
-                None => "its table has reached max.pending",
-            };
-            vec![stalled(cause).after(WORKER_TIME, progress)]
+            vec![stalled("its table is full").after(WORKER_TIME, progress)]
         }
         SubscriptionState::Delivering => Vec::from_iter(seen.missing_topics.iter().map(|topic| {
             let missing = codes::TOPIC_MISSING.of(subject, format!("{topic} does not exist"));

@@ -1,13 +1,10 @@
 //! Derives each event's state and outcome in one subscription from its tables.
 
-use pillion_cdc::subscription::{Received, WaitingEvent};
+use pillion_cdc::subscription::{Received, SkipReason, WaitingEvent};
 use pillion_client::TopicListing;
 
 use super::databases::event;
 use super::{Consumer, Event};
-
-/// The clocks of the sender and of the receiver's database may differ by this much.
-const CLOCK_SKEW_MS: i64 = 2000;
 
 /// The values of [`Consumer`]'s fields `state`, `outcome` and `detail`.
 type Progress = (&'static str, Option<&'static str>, Option<String>);
@@ -52,9 +49,6 @@ pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events
 
 fn progress_of_waiting(waiting: &WaitingEvent) -> Progress {
     let WaitingEvent { seq, attempts, .. } = waiting;
-    if waiting.is_set_aside {
-        return ("passed", Some("set-aside"), Some(format!("seq {seq}; no worker requests its type")));
-    }
     let outcome = waiting.is_taken.then_some("being-handled");
     match waiting.blocked_by {
         _ if *attempts > 0 => {
@@ -69,21 +63,18 @@ fn progress_of_waiting(waiting: &WaitingEvent) -> Progress {
 /// The outcome of a record that the subscription has passed, or `None` if its tables no longer show that.
 fn outcome_of_passed(event: &Event, found: &Received) -> Option<&'static str> {
     let (topic, partition, offset) = event.position()?;
-    if let Some((.., is_discarded)) = found.skipped.iter().find(|it| (&it.0, it.1, it.2) == (&topic, partition, offset))
-    {
-        return Some(if *is_discarded { "discarded" } else { "ignored" });
+    if let Some((.., reason)) = found.skipped.iter().find(|it| (&it.0, it.1, it.2) == (&topic, partition, offset)) {
+        return Some(match reason {
+            SkipReason::SetAside => "set-aside",
+            SkipReason::Ignored => "ignored",
+            SkipReason::Discarded => "discarded",
+        });
     }
     // A republished event waits under the position of its first record.
     let is_same =
         |waiting: &WaitingEvent| waiting.row.source == topic && event.id.is_some() && waiting.row.id == event.id;
     let was_delivered = found.delivered_from.iter().any(|it| (&it.0, it.1) == (&topic, partition) && it.2 <= offset);
-    if !was_delivered || found.events.iter().any(is_same) {
-        return None;
-    }
-    // A worker that takes every type may delete an event for which it has no handler.
-    let is_certain =
-        event.timestamp_ms? - CLOCK_SKEW_MS > found.any_type_taken_ms? || found.any_type_taken_ms == Some(0);
-    Some(if is_certain { "handled" } else { "taken" })
+    (was_delivered && found.shows_skipped && !found.events.iter().any(is_same)).then_some("handled")
 }
 
 #[cfg(test)]
@@ -92,29 +83,22 @@ mod tests {
 
     #[test]
     fn a_passed_event_counts_as_handled_only_if_nothing_else_can_have_happened() {
-        let event = Event {
-            source: "orders".to_owned(),
-            partition: Some(0),
-            offset: Some(7),
-            timestamp_ms: Some(100_000),
-            ..Event::default()
-        };
-        let outcome = |delivered_from, skipped: Option<bool>, any_type_taken_ms| {
+        let event = Event { source: "orders".to_owned(), partition: Some(0), offset: Some(7), ..Event::default() };
+        let outcome = |delivered_from, skipped: Option<SkipReason>, shows_skipped| {
             let found = Received {
                 offsets: Vec::new(),
                 events: Vec::new(),
                 delivered_from: vec![("orders".to_owned(), 0, delivered_from)],
-                skipped: Vec::from_iter(skipped.map(|is_discarded| ("orders".to_owned(), 0, 7, is_discarded))),
-                any_type_taken_ms,
+                skipped: Vec::from_iter(skipped.map(|reason| ("orders".to_owned(), 0, 7, reason))),
+                shows_skipped,
             };
             outcome_of_passed(&event, &found)
         };
-        assert_eq!(outcome(7, None, Some(0)), Some("handled"));
-        assert_eq!(outcome(7, None, Some(50_000)), Some("handled"));
-        assert_eq!(outcome(7, None, Some(101_000)), Some("taken"));
-        assert_eq!(outcome(7, Some(true), Some(0)), Some("discarded"));
-        assert_eq!(outcome(8, Some(false), Some(0)), Some("ignored"));
-        assert_eq!(outcome(8, None, Some(0)), None);
-        assert_eq!(outcome(7, None, None), None);
+        assert_eq!(outcome(7, None, true), Some("handled"));
+        assert_eq!(outcome(7, Some(SkipReason::Discarded), true), Some("discarded"));
+        assert_eq!(outcome(7, Some(SkipReason::SetAside), true), Some("set-aside"));
+        assert_eq!(outcome(8, Some(SkipReason::Ignored), true), Some("ignored"));
+        assert_eq!(outcome(8, None, true), None);
+        assert_eq!(outcome(7, None, false), None);
     }
 }

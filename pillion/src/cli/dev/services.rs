@@ -149,7 +149,7 @@ async fn delivered_offsets(config: &SubscriptionConfig) -> Check<Vec<Option<i64>
 /// An event of a type for which the service has never had a handler counts as finished.
 async fn check_table(config: &SubscriptionConfig) -> Check {
     let name = &config.name;
-    // A request moves events from the second table into the first, so they are read in that order.
+    // A catch-up moves events into the table, so the types are read first.
     let types = subscription::event_types(config).await?.all;
     let queue = subscription::queue(config, 1).await?;
     if let Some(event) = queue.failing_events.first().or(queue.oldest.as_ref()) {
@@ -162,8 +162,8 @@ async fn check_table(config: &SubscriptionConfig) -> Check {
             ),
         }
     }
-    match types.iter().find(|event_type| event_type.is_expected() && event_type.set_aside > 0) {
-        Some(event_type) => bail!("no worker of {name} handles {} any more", event_type.name),
+    match types.iter().find(|event_type| event_type.is_catching_up) {
+        Some(event_type) => bail!("{name} has not got the earlier events of {} yet", event_type.name),
         None => Ok(()),
     }
 }

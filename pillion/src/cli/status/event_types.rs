@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn the_counts_of_many_services_are_added_up() {
         let name = "Viewed".to_owned();
-        let viewed = EventType { name, state: TypeState::NoHandler, set_aside: 7, set_aside_ms: None, ignored: 0 };
+        let viewed = EventType { name, state: TypeState::NoHandler, set_aside: 7, ..EventType::default() };
         let services = ["a", "b", "c", "d"].map(|service| (service, &viewed));
         assert_eq!(counts(&services, |event_type| event_type.ignored), "-");
         assert_eq!(counts(&services[..2], |event_type| event_type.set_aside), "7 in a, 7 in b");

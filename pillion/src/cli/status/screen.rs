@@ -303,12 +303,13 @@ fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<(
     if console.subscriptions.is_empty() {
         return Ok(());
     }
-    let mut table = Table::new(["SUBSCRIPTION", "STATE", ">DELIVERED", ">PENDING", ">FAILING", ">OLDEST"]);
+    let mut table =
+        Table::new(["SUBSCRIPTION", "STATE", ">DELIVERED", ">PENDING", ">FAILING", ">OLDEST", ">IN TOPICS"]);
     for one in &console.subscriptions {
         let [delivered, pending, failing] = [Some(one.delivered), one.pending, one.failing].map(or_dash);
         let oldest = or_dash(one.oldest_age_ms.map(Duration::from_millis).map(duration::text));
         let state = if one.state == "paused" { "failed" } else { &one.state };
-        table.push([one.name.clone(), state.to_owned(), delivered, pending, failing, oldest]);
+        table.push([one.name.clone(), state.to_owned(), delivered, pending, failing, oldest, or_dash(one.in_topics)]);
     }
     writeln!(out)?;
     table.write(out)

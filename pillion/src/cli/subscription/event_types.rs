@@ -11,14 +11,14 @@ use serde_json::json;
 use super::CommonFlags;
 use crate::cli::text::{Table, counted, escaped, write_json};
 
-/// Stop keeping the events of a type for which the service has no handler
+/// Give up an event type for which the service has no handler
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion subscription ignore billing --type OrderViewed
 
 The type's waiting events are deleted, and later ones are only counted, until a worker requests the
-type. `pillion subscription redeliver NAME --ignored` gets them back while their topics have them.")]
+type. `pillion subscription redeliver NAME --ignored --type TYPE` undoes this while the topics have them.")]
 pub(super) struct Ignore {
     /// Subscription name
     name: String,
@@ -33,7 +33,7 @@ impl Ignore {
     pub(super) async fn execute(self) -> Result<()> {
         ensure!(self.types.iter().all(|name| (1..=255).contains(&name.len())), "--type needs 1 to 255 bytes");
         let config = self.common.one(&self.name)?;
-        let EventTypes { all: known, is_sorting, .. } = event_types(&config).await?;
+        let EventTypes { all: known, are_named } = event_types(&config).await?;
         let deleted = ignore(&config, &self.types).await?;
 
         let mut stdout = io::stdout().lock();
@@ -42,11 +42,8 @@ impl Ignore {
         }
         let names = escaped(&self.types.join(", "));
         writeln!(stdout, "{} now ignores {names}. Deleted {}.", self.name, counted(deleted, "waiting event"))?;
-        if !is_sorting {
-            writeln!(
-                stdout,
-                "New events still wait until a worker requests its types, and no worker takes every type."
-            )?;
+        if !are_named {
+            writeln!(stdout, "New events still wait until a worker has named its types.")?;
         }
         for name in self.types.iter().filter(|name| deleted == 0 && known.iter().all(|known| known.name != **name)) {
             writeln!(stdout, "No event of the type {} has arrived yet. Check its spelling.", escaped(name))?;
@@ -70,17 +67,14 @@ pub(super) fn write(out: &mut impl Write, types: &[EventType]) -> io::Result<()>
 
 /// A sentence with a command, if a type has events that its handler has not got.
 pub(super) fn advice(subscription: &str, event_type: &EventType) -> Option<String> {
-    let EventType { name, set_aside, ignored, .. } = event_type;
+    let EventType { name, waiting_keys, ignored, .. } = event_type;
     let (cause, action) = match event_type.state {
         TypeState::Handled if *ignored > 0 => (
             format!("{} of the type {name:?} had been ignored before its handler started", counted(ignored, "event")),
             format!("To handle them, run `pillion subscription redeliver {subscription} --ignored --type TYPE`"),
         ),
-        TypeState::HandlerMissing if *set_aside > 0 => (
-            format!(
-                "no running worker requests the type {name:?}, which has {} set aside",
-                counted(set_aside, "event")
-            ),
+        TypeState::HandlerMissing if *waiting_keys > 0 => (
+            format!("no running worker requests the type {name:?}, whose events hold up their keys"),
             format!("If you have removed its handler, run `pillion subscription ignore {subscription} --type TYPE`"),
         ),
         _ => return None,

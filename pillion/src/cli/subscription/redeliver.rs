@@ -149,7 +149,7 @@ impl Redeliver {
     }
 }
 
-/// A rebuild would apply the other types without these events.
+/// These events hold up their keys.
 fn warn_of_missing_handlers(plan: &Plan, types: &[EventType]) -> io::Result<()> {
     let is_missing =
         |name: &str| types.iter().any(|known| known.name == name && known.state == TypeState::HandlerMissing);
@@ -158,8 +158,8 @@ fn warn_of_missing_handlers(plan: &Plan, types: &[EventType]) -> io::Result<()> 
     {
         writeln!(
             io::stderr(),
-            "warning: the workers no longer handle {}, so its {} would be set aside, and later events would overtake \
-             them. Deploy its handler first.",
+            "warning: the workers no longer handle {}, so its {} would hold up their keys until its handler \
+             is deployed.",
             escaped(name),
             counted(*events, "event")
         )?;
@@ -186,7 +186,6 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
     let total = |count: fn(&TypeCounts) -> u64| plan.types.iter().map(count).sum::<u64>();
     for (count, note) in [
         (total(|counts| counts.handled_before), "Handled before, so their handlers will run a second time"),
-        (total(|counts| counts.taken), "Of those, taken by a worker for every type, which may have had no handler"),
         (total(|counts| counts.discarded), "Discarded by a person, and now included"),
         (
             total(|counts| counts.unknown),

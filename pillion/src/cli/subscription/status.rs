@@ -1,6 +1,7 @@
 //! `pillion subscription status`, and the same checks for doctor.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use super::CommonFlags;
 use super::event_types::{advice, write as write_types};
 use crate::cli::cluster_access::{AccessFlags, with_access};
+use crate::cli::duration;
 use crate::cli::status::condition;
 use crate::cli::text::{counted, row, write_columns, write_json};
 use crate::config::Process;
@@ -118,21 +120,28 @@ impl Inspection {
     }
 
     fn observed(&self) -> Vec<(&'static str, Verdict, String)> {
-        let SubscriptionConfig { name, table, pending_max, .. } = &self.config;
+        let SubscriptionConfig { name, table, .. } = &self.config;
         let failed = |check, error: &SubscriptionError| (check, Verdict::Failed, error.to_string());
         let queue = match &self.queue {
             Ok(queue) => queue,
             Err(error) => return vec![failed("table", error)],
         };
         let pending = format!("{table} has {}", counted(queue.pending, "pending event"));
-        let mut findings = vec![match queue.pending >= *pending_max {
-            true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
-            false => ("table", Verdict::Passed, pending),
+        let age = queue.oldest.as_ref().map(|event| duration::text(Duration::from_millis(event.sent_age_ms)));
+        let pending = age.map_or(pending.clone(), |age| format!("{pending}, of which the oldest was sent {age} ago"));
+        let mut findings = vec![match &queue.filling {
+            Some(filling) => (
+                "table",
+                Verdict::Warning,
+                format!("{pending}, so delivery waits for the handlers (max.pending); {filling}"),
+            ),
+            None => ("table", Verdict::Passed, pending),
         }];
         findings.extend(of_handlers(queue, name));
         findings.extend(of_undone_events(queue));
         findings.extend(self.worker_version.map(of_workers));
-        findings.extend(self.of_types().into_iter().map(|text| ("types", Verdict::Warning, text)));
+        let type_advice = self.types.all.iter().filter_map(|event_type| advice(name, event_type));
+        findings.extend(type_advice.map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
             Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
                 if !is_running {
@@ -163,14 +172,6 @@ impl Inspection {
             None => {}
         }
         findings
-    }
-
-    fn of_types(&self) -> Vec<String> {
-        let SubscriptionConfig { name, pending_max, .. } = &self.config;
-        let limit = self.types.at_limit(*pending_max).map(|full| {
-            format!("delivery waits, because {} events of the type {:?} are set aside", full.set_aside, full.name)
-        });
-        limit.into_iter().chain(self.types.all.iter().filter_map(|event_type| advice(name, event_type))).collect()
     }
 
     fn document(&self) -> Value {

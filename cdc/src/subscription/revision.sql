@@ -1,17 +1,16 @@
--- When the objects of a later revision are added to older tables, they get the same owner and the same users.
+-- The function that declares the revision is replaced last, so that this still sees the earlier one.
 DO $pillion$
 DECLARE
     events CONSTANT regclass := '{table}';
-    has_types CONSTANT boolean := obj_description('{table_workers}'::regclass, 'pg_class') IS NOT NULL;
     target text;
     role_name text;
 BEGIN
-    IF has_types AND obj_description('{table_worker_version}'::regclass, 'pg_class') IS NOT NULL THEN
+    IF {installed_revision} NOT BETWEEN 1 AND {revision} - 1 THEN
         RETURN;
     END IF;
-    IF NOT has_types AND EXISTS (SELECT FROM {table_owner}) THEN
-        PERFORM setval('{table_take_time}', extract(epoch FROM now())::bigint);
-    END IF;
+    -- A process that still delivers with an older revision loses its token, and then refuses this one.
+    UPDATE {table_owner} SET token = ~token;
+    -- The objects of later revisions get the same owner and the same users as the table of events.
     FOREACH target IN ARRAY ARRAY[{added_objects}] LOOP
         BEGIN
             EXECUTE format('ALTER %s OWNER TO %s', target, (SELECT relowner::regrole FROM pg_class WHERE oid = events));
@@ -23,15 +22,18 @@ BEGIN
         FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE oid = events AND privilege_type = 'DELETE'
     LOOP
         EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON {type_tables} TO %s', role_name);
-        EXECUTE format('GRANT SELECT, UPDATE ON SEQUENCE {table_take_time}, {table_worker_version} TO %s', role_name);
+        EXECUTE format('GRANT SELECT, UPDATE ON SEQUENCE {table_worker_version} TO %s', role_name);
         EXECUTE format('GRANT EXECUTE ON FUNCTION {added_functions} TO %s', role_name);
-        EXECUTE format('GRANT INSERT ON {table} TO %s', role_name);
         EXECUTE format('GRANT SELECT (name) ON {table_owner} TO %s', role_name);
     END LOOP;
 END $pillion$;
 
-COMMENT ON TABLE {table_types} IS {comment};
-COMMENT ON TABLE {table_workers} IS {comment};
-COMMENT ON TABLE {table_aside} IS {comment};
-COMMENT ON TABLE {table_skipped} IS {comment};
-COMMENT ON SEQUENCE {table_worker_version} IS 'The version of the oldest running worker.';
+-- Deletes and returns events of every type. It fails once a worker has named its types.
+CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SETOF {table}
+LANGUAGE plpgsql STRICT AS $pillion$
+DECLARE
+    revision CONSTANT integer := {revision};
+BEGIN
+    RETURN QUERY SELECT * FROM {table_take_types}(NULL, max_events);
+END
+$pillion$;

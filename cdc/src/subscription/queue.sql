@@ -1,0 +1,244 @@
+-- The queue. Its invariant: the first event of each key has `ready_at`. A later event has it only together with
+-- `earlier_from`, which makes a take look for earlier events. A take reads only events with `ready_at`, so its cost does
+-- not depend on the backlog. Each type has three queues, which are ranges of one index: new events, first retries and
+-- later retries.
+
+-- Returns the number of the key's last event in a range of numbers. The lower bound skips deleted rows that vacuum cannot remove yet.
+CREATE OR REPLACE FUNCTION {table_previous}(of_lane bigint, from_seq bigint, before_seq bigint) RETURNS bigint
+LANGUAGE plpgsql STABLE STRICT AS $pillion$
+BEGIN
+    RETURN (SELECT seq FROM {table} WHERE lane = of_lane AND +seq >= from_seq AND +seq < before_seq ORDER BY +seq DESC LIMIT 1);
+END
+$pillion$;
+
+-- Whether the last transaction that deleted or locked a row has rolled back. A setting tells a take that its scan has met one.
+CREATE OR REPLACE FUNCTION {table_rolled_back}(locker xid) RETURNS boolean
+LANGUAGE plpgsql STRICT AS $pillion$
+DECLARE
+    -- The transaction's id lacks its epoch.
+    newest CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint - 1;
+    full_id CONSTANT bigint := newest - ((newest - locker::text::bigint) & 4294967295);
+BEGIN
+    RETURN CASE WHEN pg_xact_status(greatest(full_id, 0)::text::xid8) = 'aborted'
+        THEN set_config('pillion.has_seen_rollback', 'on', true)::boolean ELSE false END;
+END
+$pillion$;
+
+-- Locks an event, so that a new successor needs no `ready_at`: whoever deletes this event comes later, and sees the
+-- successor. Returns false if the event is in use. The update makes a take with an older snapshot fail instead of missing
+-- the successor. It must not erase the trace of a rollback.
+CREATE OR REPLACE FUNCTION {table_attach}(event_seq bigint) RETURNS boolean
+LANGUAGE plpgsql STRICT AS $pillion$
+BEGIN
+    UPDATE {table} SET attempts = attempts WHERE seq = (
+        SELECT seq FROM {table} WHERE seq = event_seq AND (ready_at IS NULL OR NOT {table_rolled_back}(xmax)) FOR UPDATE SKIP LOCKED);
+    RETURN FOUND;
+END
+$pillion$;
+
+-- Passes `ready_at` from a deleted event to its successor, whoever has deleted it.
+CREATE OR REPLACE FUNCTION {table_promote}() RETURNS trigger
+LANGUAGE plpgsql AS $pillion$
+DECLARE
+    successor record;
+BEGIN
+    IF OLD.ready_at IS NULL THEN
+        RETURN NULL;
+    END IF;
+    -- If another transaction changes the successor first, it may have put an event before it.
+    FOR attempt IN 1..100 LOOP
+        SELECT seq, xmin INTO successor FROM {table} WHERE lane = OLD.lane AND +seq > OLD.seq ORDER BY +seq LIMIT 1;
+        IF NOT FOUND THEN
+            RETURN NULL;
+        END IF;
+        UPDATE {table} SET ready_at = clock_timestamp(),
+            earlier_from = CASE WHEN {table_previous}(OLD.lane, OLD.earlier_from, OLD.seq) IS NOT NULL THEN OLD.earlier_from END
+        WHERE seq = successor.seq AND xmin = successor.xmin;
+        IF FOUND THEN
+            RETURN NULL;
+        END IF;
+    END LOOP;
+    RAISE 'event % cannot be updated, so it would never follow the deleted one', successor.seq;
+END
+$pillion$;
+
+-- Replacing the trigger would wait for the running handlers. While it was missing, keys may have lost their `ready_at`.
+DO $pillion$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = '{table}'::regclass AND tgname = '{trigger}' AND tgenabled <> 'D') THEN
+        CREATE OR REPLACE TRIGGER {trigger} AFTER DELETE ON {table} FOR EACH ROW EXECUTE FUNCTION {table_promote}();
+        UPDATE {table} SET ready_at = received_at
+        WHERE ready_at IS NULL AND seq IN (SELECT min(seq) FROM {table} GROUP BY lane, CASE WHEN lane IS NULL THEN seq END);
+    END IF;
+END $pillion$;
+
+-- Returns the types that have an event with `ready_at`. It reads one index entry for each.
+CREATE OR REPLACE FUNCTION {table_ready_types}() RETURNS text[]
+LANGUAGE plpgsql STABLE {index_plans} AS $pillion$
+BEGIN
+    RETURN ARRAY(
+        WITH RECURSIVE types (name) AS (
+            SELECT max({indexed_type}) FROM {table} e WHERE e.ready_at IS NOT NULL
+            UNION ALL
+            SELECT (SELECT max({indexed_type}) FROM {table} e WHERE e.ready_at IS NOT NULL AND {indexed_type} < name)
+            FROM types WHERE name IS NOT NULL)
+        SELECT name FROM types WHERE name IS NOT NULL);
+END
+$pillion$;
+
+-- Returns the first events of these types that a transaction has taken, whether it is still open or has rolled back.
+CREATE OR REPLACE FUNCTION {table_touched}(types text[]) RETURNS bigint[]
+LANGUAGE plpgsql STABLE {index_plans} AS $pillion$
+DECLARE
+    bookmarks CONSTANT timestamptz[] := NULL;
+BEGIN
+    RETURN ARRAY(SELECT e.seq FROM {queues}, LATERAL (
+            SELECT e.seq, e.lane, e.earlier_from, e.xmax NOT IN ('0', e.xmin) AS is_touched FROM {table} e
+            WHERE {is_due} ORDER BY {due_time} LIMIT 1000
+        ) e WHERE is_touched AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL);
+END
+$pillion$;
+
+-- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
+-- If the rollback has already counted as a failure, this only adds the reason.
+CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
+LANGUAGE plpgsql SET lock_timeout = '500ms' AS $pillion$
+DECLARE
+    revision CONSTANT integer := {revision};
+    last_take CONSTANT text[] := string_to_array(current_setting('pillion.taken', true), ' ');
+BEGIN
+    UPDATE {table} SET error = left(reason, 2000) WHERE seq = event_seq AND error = {unreported} AND retry_at > clock_timestamp();
+    IF NOT FOUND THEN
+        UPDATE {table} SET attempts = attempts + 1, error = left(reason, 2000),
+            retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 9), 300))
+        WHERE seq = event_seq;
+    END IF;
+    IF FOUND THEN
+        RETURN true;
+    ELSIF current_setting('pillion.has_taken', true) = 'on' THEN
+        RAISE 'this transaction has taken an event, and committing it would lose the event'
+            USING HINT = 'Roll back first, and then record the failure.';
+    ELSIF last_take[1] = '{table}' AND event_seq = ANY (last_take[2]::bigint[]) THEN
+        RAISE WARNING 'event % will not be retried, because this connection has committed its take', event_seq
+            USING HINT = 'Turn autocommit off, and take and handle an event in one transaction.';
+    END IF;
+    RETURN false;
+EXCEPTION WHEN lock_not_available THEN
+    -- The rollback counts as a failure even without this report.
+    RETURN true;
+END
+$pillion$;
+
+-- Records a failure of each event of these types that was rolled back without a report, as when its worker has died.
+CREATE OR REPLACE FUNCTION {table_fail_rollbacks}(types text[]) RETURNS void
+LANGUAGE plpgsql {index_plans} AS $pillion$
+DECLARE
+    touched CONSTANT bigint[] := {table_touched}(types);
+BEGIN
+    PERFORM {table_fail}(seq, {unreported})
+    FROM unnest(ARRAY(SELECT seq FROM {table} WHERE seq = ANY (touched) AND {table_rolled_back}(xmax) FOR UPDATE SKIP LOCKED)) seq;
+END
+$pillion$;
+
+-- Locks up to `max_events` due events that are first in their keys, and visits the queues in a random order. With a
+-- `companion`, it adds only new events to that one. A rolled-back event is skipped until its failure has been recorded.
+CREATE OR REPLACE FUNCTION {table_claim}(types text[], bookmarks timestamptz[], max_events integer, companion bigint) RETURNS bigint[]
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    RETURN ARRAY(SELECT e.seq FROM (SELECT * FROM {queues} WHERE companion IS NULL OR queue % 3 = 0 ORDER BY random()) shuffled, LATERAL (
+            SELECT e.seq FROM {table} e
+            WHERE {is_due} AND e.seq IS DISTINCT FROM companion AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
+                AND {table_rolled_back}(nullif(e.xmax, '0')) IS NOT TRUE
+            ORDER BY {due_time} FOR UPDATE SKIP LOCKED
+        ) e LIMIT max_events);
+END
+$pillion$;
+
+-- Deletes and returns up to `max_events` events of these types, in order, with at most `max_per_key` of each key. Null
+-- means every type. A rollback returns them. The queues take turns at random, and a retry comes alone.
+CREATE OR REPLACE FUNCTION {table_take_types}(types text[], max_events integer DEFAULT 1, max_per_key integer DEFAULT 1)
+RETURNS SETOF {table} LANGUAGE plpgsql {index_plans} AS $pillion$
+DECLARE
+    -- Deleted rows collect at the front of each queue until vacuum removes them. A session skips them with bookmarks.
+    -- The setting has their expiry, the types, and a time for each queue.
+    setting CONSTANT text := 'pillion.bookmarks_' || to_hex(hashtext(concat('{table}', types)));
+    saved text[] := nullif(current_setting(setting, true), '');
+    bookmarks timestamptz[];
+    pages bigint := {pages_read};
+    taken bigint[];
+    keys_left integer;
+    head record;
+    event {table};
+    contexts text[];
+BEGIN
+    IF current_setting('pillion.has_requested', true) = 'on' THEN
+        RAISE 'this transaction has requested event types' USING HINT = 'Commit the request before you take an event.';
+    ELSIF (max_events > 0 AND max_per_key > 0) IS NOT TRUE THEN
+        RETURN;
+    ELSIF types IS NULL THEN
+        IF EXISTS (SELECT FROM {table_workers}) THEN
+            RAISE 'a worker has named its event types, so taking every type could lose its events. Call % with your types, and then %',
+                '{table_heartbeat}'::regproc, '{table_take_types}'::regproc;
+        END IF;
+    END IF;
+    IF saved IS NOT NULL THEN
+        IF saved[1]::timestamptz - clock_timestamp() BETWEEN '0' AND '5 s' THEN
+            types := saved[2];
+            bookmarks := saved[3];
+        END IF;
+    END IF;
+    IF types IS NULL THEN
+        types := {table_ready_types}();
+    END IF;
+
+    taken := {table_claim}(types, bookmarks, 1, NULL);
+    IF max_events > 1 THEN
+        taken := taken || (SELECT {table_claim}(types, bookmarks, max_events - 1, seq) FROM {table} WHERE seq = taken[1] AND retry_at IS NULL);
+    END IF;
+
+    -- After a long scan, the bookmarks move to the first free events. An event can commit before its bookmark, so they
+    -- expire after a millisecond for each page that they save.
+    pages := {pages_read} - pages;
+    IF pages > 40 + 12 * cardinality(types) + 4 * cardinality(taken) THEN
+        PERFORM set_config(setting, ARRAY[
+            CASE WHEN bookmarks IS NULL THEN (clock_timestamp() + least(pages, 5000) * interval '1 ms')::text ELSE saved[1] END,
+            types::text,
+            array_agg(least(clock_timestamp() - interval '200 ms', (
+                SELECT {due_time} FROM {table} e WHERE {is_due} AND e.xmax IN ('0', e.xmin) ORDER BY 1 LIMIT 1)) ORDER BY queue)::text]::text, false)
+        FROM {queues};
+    END IF;
+
+    -- The keys share the remaining room. Nobody else can take the successors of a locked event.
+    IF max_per_key > 1 THEN
+        keys_left := cardinality(taken);
+        FOR head IN SELECT seq, lane FROM {table} WHERE seq = ANY (taken) AND retry_at IS NULL LOOP
+            taken := taken || ARRAY(SELECT seq FROM (
+                SELECT e.seq, bool_and(e.retry_at IS NULL AND {indexed_type} = ANY (types)) OVER (ORDER BY +e.seq) AS is_reachable
+                FROM {table} e WHERE e.lane = head.lane AND +e.seq > head.seq ORDER BY +e.seq
+                LIMIT least(max_per_key - 1, (max_events - cardinality(taken)) / keys_left)) successors WHERE is_reachable);
+            keys_left := keys_left - 1;
+        END LOOP;
+    END IF;
+
+    IF cardinality(taken) > 0 THEN
+        -- The scan of the primary key returns the rows in order.
+        FOR event IN DELETE FROM {table} WHERE seq = ANY (taken) RETURNING * LOOP
+            contexts := contexts || event.tracingspancontext;
+            RETURN NEXT event;
+        END LOOP;
+        -- The outbox's column default reads the context. After events with different contexts, the cause of a write is unknown.
+        IF current_setting('pillion.has_taken', true) = 'on' THEN
+            contexts := contexts || current_setting('pillion.taken_context', true);
+        END IF;
+        -- An assignment costs less than PERFORM. The last setting outlasts the transaction only if that commits.
+        contexts[1] := set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true)
+            || set_config('pillion.has_taken', 'on', true) || set_config('pillion.taken', '{table} ' || taken::text, false);
+    ELSIF current_setting('pillion.has_seen_rollback', true) = 'on' THEN
+        -- A transaction with a handler would keep these rows locked, and could lose the record of their failure.
+        PERFORM {table_fail_rollbacks}(types);
+    ELSIF row_security_active('{table}') THEN
+        IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = to_regclass('{table}')) THEN
+            RAISE WARNING 'row-level security hides all events from role %', current_user;
+        END IF;
+    END IF;
+END
+$pillion$;
