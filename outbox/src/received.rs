@@ -36,8 +36,8 @@ use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 use crate::statement::{self, RECEIVED};
 use crate::{Error, ReceivedEvent, RequestError, Table};
 
-/// Records that this worker handles these event types, and returns their events that were set aside to the table
-/// `received_events`. Events of types that no worker requests are set aside, so that they hold up no key.
+/// Records that this worker handles these event types. From now on, their events hold up their keys until a worker takes
+/// them. Pillion then delivers a new type's earlier events from the topics.
 ///
 /// Call it before the first [`take_types`], and then every five seconds on a connection that no handler occupies. An
 /// event without a type has its topic's name. The result has messages for the log, which each call repeats.
@@ -61,8 +61,8 @@ pub async fn take_types(
     Received::new(Table::new(RECEIVED)?).take_types(transaction, types, max_events).await
 }
 
-/// As [`take_types`], but for every type, and without a request. An event that the caller commits without handling it
-/// is lost, also if another program or a later version has a handler for it.
+/// As [`take_types`], but for every type, and without a request. It fails once a worker has requested its types.
+/// An event that the caller commits without handling it is discarded.
 ///
 /// # Errors
 /// When the statement fails, which aborts the transaction.

@@ -129,7 +129,7 @@ def check_silence(console, expected_traces):
 def check_untyped_event(pillion):
     script = 'exec "$0" produce outbox.event.order --bootstrap "$KAFKA_BOOTSTRAP_SERVERS"'
     run([*WITH_VARIABLES, "sh", "-c", script, pillion], text="{}\n")
-    names = "SELECT name FROM pillion.received_events_aside WHERE type IS NULL"
+    names = "SELECT name FROM pillion.received_events_skipped WHERE name ~ '^outbox'"
     wait_for("an untyped event to be set aside under its topic", lambda: sql(names) == "outbox.event.order")
 
 

@@ -74,7 +74,7 @@ class Service:
         kind = f"New{len(self.handled())}"
         row = f"VALUES ('order', '{kind}', '{kind}')"
         self.postgres.query(f"INSERT INTO outbox (aggregatetype, aggregateid, type) {row}")
-        is_aside = f"SELECT 1 FROM received_events_aside WHERE type = '{kind}'"
+        is_aside = f"SELECT 1 FROM received_events_skipped WHERE name = '{kind}'"
         wait_for("the event to be set aside", lambda: self.postgres.query(is_aside))
         worker = self._start_generated_worker(file, [kind])
         wait_for("the late handler", lambda: any(event.key == kind for event in self.handled()))

@@ -248,7 +248,7 @@ class Worker:
             self.done.set_result(None)
 
     def _send_heartbeats(self) -> None:
-        """Keeps the handlers' events from being set aside, and returns those that were."""
+        """Requests the handlers' event types."""
         due_at = -math.inf
         while self._stop_at == math.inf:
             if time.monotonic() < due_at:

@@ -173,7 +173,7 @@ class Worker {
   }
 
   /**
-   * Keeps the handlers' events from being set aside, and wakes an idle slot when events arrive.
+   * Requests the handlers' event types, and wakes an idle slot when events arrive.
    * @param {pg.Client} db
    */
   async #sendHeartbeats(db) {

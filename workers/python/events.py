@@ -553,7 +553,7 @@ def _record_failures(db: Database, failures: list[Failure]) -> None:
 
 
 def _send_heartbeat_if_due(db: Database, handlers: Handlers) -> None:
-    """Keeps the handlers' events from being set aside, and returns those that were."""
+    """Requests the handlers' event types."""
     if time.monotonic() < _heartbeat_times.get(db, -math.inf) + HEARTBEAT_SECONDS:
         return
     with db.transaction():

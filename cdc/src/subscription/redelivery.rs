@@ -19,8 +19,8 @@ use super::findings::Findings;
 use super::offsets::list_topics;
 use super::position::Log;
 use super::redelivery_sql::{
-    counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting, note_handled,
-    revive_types,
+    counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting, meets_catch_up,
+    note_handled, revive_types,
 };
 use super::staging::{self, Staging, TABLE};
 use super::{store, topics};
@@ -173,6 +173,14 @@ impl<'a> Redelivery<'a> {
         staging::stop_deliveries(database).await?;
         copy_delivered(database, &client, choice, &mut ends).await?;
 
+        if database.bulk_value(&meets_catch_up(database)).await? {
+            return Err(SubscriptionError::Unavailable(format!(
+                "nothing was changed, because a new handler is still getting earlier events of the chosen keys. Try again when \
+                 `pillion subscription status {}` shows none of that type as set aside",
+                database.config.name
+            )));
+        }
+
         let statements = [
             database.sql("SELECT {table_lock}()"),
             revive_types(database, choice),
@@ -183,7 +191,7 @@ impl<'a> Redelivery<'a> {
             format!("DELETE FROM {TABLE} WHERE history IN ('still-waiting', 'without-handler')"),
             delete_needless(),
             note_handled(database),
-            insertion(database),
+            insertion(database, choice),
             staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {}", staging::is_skipped(database))),
             format!("SELECT pg_notify({}, '')", literal(&database.config.table.name)),
             format!(

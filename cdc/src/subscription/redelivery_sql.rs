@@ -34,24 +34,38 @@ pub(super) fn mark_histories(database: &Database<'_>, choice: &Choice) -> String
     let (is_skipped, is_set_aside) = (staging::is_skipped(database), database.sql("{is_set_aside}"));
     let Choice { is_ignored, is_discarded, .. } = choice;
     format!(
-        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'waiting' ELSE 'ignored' END
+        "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END
          FROM {skipped} s LEFT JOIN {types} USING (name) WHERE c.history IS NULL AND {is_skipped};
          DELETE FROM {TABLE} WHERE ({is_ignored} OR {is_discarded})
             AND (history = 'ignored' AND {is_ignored} OR history = 'discarded' AND {is_discarded}) IS NOT TRUE;
-         UPDATE {TABLE} e SET history = 'without-handler' WHERE history IS DISTINCT FROM 'waiting'
+         UPDATE {TABLE} e SET history = 'without-handler' WHERE history IS DISTINCT FROM 'set-aside' AND history IS DISTINCT FROM 'waiting'
             AND {TYPE_NAME} <> ALL ((SELECT {wanted}())::text[]) AND {TYPE_NAME} NOT IN ({})",
         revived_types(database, choice)
     )
 }
 
 /// Deletes the records that another command has acted on since they were counted: those that it has redelivered, and
-/// those that it has discarded while they were waiting.
+/// those that it has discarded while they were waiting. A record that a catch-up has delivered counts as waiting.
 pub(super) fn delete_outdated(database: &Database<'_>) -> String {
-    let skipped = format!("SELECT FROM {} s WHERE {}", database.name("_skipped"), staging::is_skipped(database));
+    let (is_skipped, is_set_aside) = (staging::is_skipped(database), database.sql("{is_set_aside}"));
+    let skipped = format!(
+        "SELECT FROM {} WHERE {is_skipped}",
+        database.sql("{table_skipped} s LEFT JOIN {table_types} USING (name)")
+    );
     format!(
         "DELETE FROM {TABLE} c WHERE history IN ('ignored', 'discarded') AND NOT EXISTS ({skipped});
-         DELETE FROM {TABLE} c WHERE (is_newer OR history = 'waiting') AND EXISTS ({skipped})"
+         UPDATE {TABLE} c SET history = 'waiting' WHERE history = 'set-aside' AND NOT EXISTS ({skipped});
+         DELETE FROM {TABLE} c WHERE (is_newer OR history = 'waiting')
+            AND EXISTS ({skipped} AND (s.is_discarded OR {is_set_aside} IS NOT TRUE))"
     )
+}
+
+/// Whether a chosen key has a part of a catch-up in the table. New numbers would put that part after the rest.
+pub(super) fn meets_catch_up(database: &Database<'_>) -> String {
+    database.sql(&format!(
+        "SELECT to_json(cardinality({{catching_up}}) > 0 AND EXISTS (SELECT FROM {{table}} e WHERE lane IN (SELECT lane FROM {TABLE})
+            AND {TYPE_NAME} = ANY ({{catching_up}}) AND retry_at IS DISTINCT FROM {{never}}))"
+    ))
 }
 
 /// Gives this history to the records whose events are waiting.
@@ -82,11 +96,11 @@ pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
          listed AS (SELECT name FROM events GROUP BY name ORDER BY count(*) DESC, name LIMIT {LISTED_TYPES_MAX})
          SELECT json_build_array(
             ARRAY(SELECT json_build_object('name', coalesce(listed.name, ''),
-                    'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'without-handler')),
+                    'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'set-aside', 'without-handler')),
                     'handledBefore', count(*) FILTER (WHERE history = 'handled'),
                     'discarded', count(*) FILTER (WHERE history = 'discarded'),
                     'unknown', count(*) FILTER (WHERE history = 'unknown'),
-                    'waiting', count(*) FILTER (WHERE history = 'waiting'),
+                    'waiting', count(*) FILTER (WHERE history IN ('waiting', 'set-aside')),
                     'withoutHandler', count(*) FILTER (WHERE history = 'without-handler'))
                 FROM events LEFT JOIN listed USING (name) GROUP BY listed.name ORDER BY listed.name),
             ARRAY(SELECT json_array_elements_text({ids}) EXCEPT SELECT id FROM {TABLE}))"
@@ -104,7 +118,7 @@ pub(super) fn lock_waiting(database: &Database<'_>) -> String {
             PERFORM set_config('lock_timeout', '5s', true), set_config('pillion.held_keys', '[]', true);
             PERFORM {rows} ORDER BY seq FOR UPDATE;
          EXCEPTION WHEN lock_not_available THEN
-            PERFORM set_config('pillion.held_keys', to_json(ARRAY(SELECT key FROM (
+            PERFORM set_config('pillion.held_keys', to_json(ARRAY(SELECT DISTINCT key FROM (
                 SELECT {rows} EXCEPT SELECT * FROM (SELECT {rows} ORDER BY seq FOR UPDATE SKIP LOCKED) free) held
                 WHERE key IS NOT NULL LIMIT 100))::text, true);
          END"
@@ -113,9 +127,9 @@ pub(super) fn lock_waiting(database: &Database<'_>) -> String {
 
 /// Deletes the records that were not counted and have been handled since, unless a counted one of their key precedes them.
 pub(super) fn delete_needless() -> String {
-    let is_counted = "NOT is_newer AND history IS DISTINCT FROM 'waiting'";
+    let is_counted = "NOT is_newer AND coalesce(history, '') NOT IN ('waiting', 'set-aside')";
     format!(
-        "DELETE FROM {TABLE} c WHERE NOT ({is_counted}) AND NOT EXISTS (
+        "DELETE FROM {TABLE} c WHERE NOT ({is_counted}) AND history IS DISTINCT FROM 'set-aside' AND NOT EXISTS (
             SELECT FROM (SELECT lane, partition, min(record_offset) AS first FROM {TABLE} WHERE {is_counted} GROUP BY 1, 2) k
             WHERE k.lane = c.lane AND k.partition = c.partition AND k.first < c.record_offset)"
     )
@@ -127,14 +141,21 @@ pub(super) fn delete_needless() -> String {
 /// are above those of the events that are being handled, so no key is handled twice at once. Timestamps may fall within
 /// a partition, so the partitions are merged by the highest timestamp so far.
 ///
+/// A chosen event that is set aside counts as waiting, unless the choice may omit later ones of its type and key.
 /// Each key's first new row is ready, and checks for earlier events if its key had any.
-pub(super) fn insertion(database: &Database<'_>) -> String {
-    let table = database.name("");
+pub(super) fn insertion(database: &Database<'_>, choice: &Choice) -> String {
+    let [table, skipped] = ["", "_skipped"].map(|suffix| database.name(suffix));
+    let has_later_events = choice.ids.is_empty() && choice.until_ms.is_none() && choice.record.is_none();
+    let is_skipped = staging::is_skipped(database);
     let sequence = literal(&database.name(SEQUENCE));
     let place = "lane, topic, partition, record_offset, record_time";
     format!(
-        "WITH events AS (
-            SELECT hash, NULL::bigint AS seq, {place} FROM {TABLE}
+        "WITH set_aside AS MATERIALIZED (
+            SELECT s.fingerprint, s.variant, s.seq, {place} FROM {TABLE} c JOIN {skipped} s ON {is_skipped}
+            WHERE c.history = 'set-aside' AND {has_later_events}
+         ), events AS (
+            SELECT hash, NULL::bigint AS seq, {place} FROM {TABLE} WHERE history IS DISTINCT FROM 'set-aside'
+            UNION ALL SELECT NULL, seq, {place} FROM set_aside
             UNION ALL SELECT NULL, seq, {place} FROM {table} WHERE lane IN (SELECT lane FROM {TABLE})
          ), ranked AS (
             SELECT hash, seq, lane, row_number() OVER (ORDER BY merge_time NULLS FIRST, topic, partition, record_offset) AS rank
@@ -147,6 +168,8 @@ pub(super) fn insertion(database: &Database<'_>) -> String {
          ), numbered AS MATERIALIZED (
             SELECT hash, seq, nextval({sequence}) AS new_seq, had_events, lane IS NULL OR place = first_added AS is_first
             FROM (SELECT * FROM placed WHERE place >= first_added ORDER BY place, seq) p
+         ), renumbered AS (
+            UPDATE {skipped} s SET seq = new_seq FROM set_aside a JOIN numbered USING (seq) WHERE (s.fingerprint, s.variant) = (a.fingerprint, a.variant)
          ), overtaken AS (
             DELETE FROM {table} WHERE seq IN (SELECT seq FROM {table} WHERE seq IN (SELECT seq FROM numbered) FOR UPDATE SKIP LOCKED)
             RETURNING *
@@ -155,6 +178,9 @@ pub(super) fn insertion(database: &Database<'_>) -> String {
          SELECT new_seq, {EVENT_COLUMNS}, 0, NULL, NULL, CASE WHEN is_first THEN statement_timestamp() END, CASE WHEN is_first AND had_events THEN 0 END
          FROM numbered JOIN {TABLE} USING (hash)
          UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error, retry_at, NULL, NULL FROM overtaken JOIN numbered USING (seq)
-         ORDER BY 1"
+         ORDER BY 1;
+         UPDATE {} SET highest_seq = pg_sequence_last_value({sequence});
+         DELETE FROM {TABLE} WHERE history = 'set-aside'",
+        database.name("_owner")
     )
 }

@@ -66,76 +66,6 @@ pub(super) const EVENT_COLUMNS: &str =
     "id, type, key, payload, encoding, headers, tracingspancontext, topic, partition, record_offset, record_time, lane";
 /// The name under which workers request a row `e`.
 pub(super) const TYPE_NAME: &str = "coalesce(nullif(e.type, ''), e.topic)";
-
-/// The placeholders of the SQL files that stand for fixed texts. A text may contain the placeholders that follow it.
-const FRAGMENTS: [(&str, &str); 20] = [
-    // A queue's statistics are always stale, so these settings keep the plans on the indexes.
-    (
-        "{index_plans}",
-        "SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan",
-    ),
-    (
-        "{batch_parameters}",
-        "hashes uuid[], ids text[], types text[], keys text[],
-    payloads text[], encodings text[], header_lists text[], contexts text[], topic_names text[], partitions integer[],
-    offsets bigint[], times timestamptz[], lanes bigint[]",
-    ),
-    (
-        "{batch_arguments}",
-        "hashes, ids, types, keys, payloads, encodings, header_lists, contexts, topic_names, partitions, offsets, times, lanes",
-    ),
-    // The rows `e` of those arrays and of `seqs`, numbered by `n`. In FROM, unnest would first copy each array.
-    (
-        "{batch}",
-        "(
-            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists),
-                unnest(contexts), unnest(topic_names), unnest(partitions), unnest(offsets), unnest(times), unnest(lanes),
-                unnest(seqs), generate_series(1, cardinality(hashes))
-        ) e ({event_columns}, seq, n)",
-    ),
-    // The call that records the rows `e` as skipped.
-    (
-        "{skip}",
-        "{table_skip}(array_agg(e.seq), array_agg({type_name}),
-        array_agg({fingerprint}), array_agg({variant}), array_agg(e.topic), array_agg(e.record_time))",
-    ),
-    ("{fingerprint}", "{table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)"),
-    ("{variant}", "{table_variant}(e.lane, e.id, e.payload, e.record_time)"),
-    // The numbers of the queues of `types`, and whether a row `e` is due in one of them, after that queue's bookmark.
-    ("{queues}", "(SELECT generate_series(0, 3 * cardinality(types) - 1) AS queue) queues"),
-    (
-        "{is_due}",
-        r#"e.ready_at IS NOT NULL AND {indexed_type} = types[queue / 3 + 1] COLLATE "C"
-                AND CASE WHEN e.retry_at IS NULL THEN 0 WHEN e.attempts <= 1 THEN 1 ELSE 2 END = queue % 3
-                AND {due_time} BETWEEN coalesce(bookmarks[queue + 1], '-infinity')
-                    AND CASE queue % 3 WHEN 0 THEN 'infinity' ELSE statement_timestamp() END"#,
-    ),
-    ("{due_time}", "coalesce(e.retry_at, e.ready_at)"),
-    // An index entry has a limited size, and a requested type has at most 255 bytes.
-    ("{indexed_type}", r#"left({type_name}, 256) COLLATE "C""#),
-    (
-        "{pages_read}",
-        "pg_stat_get_xact_blocks_fetched('{table}'::regclass) + pg_stat_get_xact_blocks_fetched('{table_ready}'::regclass)",
-    ),
-    (
-        "{unreported}",
-        "'its transaction was rolled back without a reason: the worker may have crashed, or ignored an SQL error'",
-    ),
-    // Some drivers cannot read an infinite time.
-    ("{never}", "timestamptz '9999-01-01 00:00+00'"),
-    ("{catching_up}", "ARRAY(SELECT name FROM {table_types} WHERE catching_up_since IS NOT NULL)"),
-    // Whether the skipped events of a row of the types are set aside, so that a catch-up delivers them. It can be null.
-    (
-        "{is_set_aside}",
-        "(catching_up_since IS NOT NULL
-                OR requested_at IS NULL AND NOT is_given_up AND first_skipped_at > now() - {catch_up_time})",
-    ),
-    ("{catch_up_time}", "interval '7 days'"),
-    // A worker counts as running for this time after a request.
-    ("{running_time}", "interval '15 seconds'"),
-    ("{event_columns}", EVENT_COLUMNS),
-    ("{type_name}", TYPE_NAME),
-];
 /// The first key of the advisory lock. It spells `pill`.
 const LOCK_CLASS: i32 = 0x7069_6c6c;
 
@@ -195,7 +125,9 @@ pub(super) fn expand(template: &str, table: &TableName) -> String {
     let installed =
         format!("coalesce((SELECT {INSTALLED_REVISION} FROM pg_proc WHERE oid = to_regproc('{{table_take}}')), 0)");
     let own_fragments = [
-        ("{added_objects}", &*added_objects.join(", ")),
+        ("{event_columns}", EVENT_COLUMNS),
+        ("{type_name}", TYPE_NAME),
+        ("{added_objects}", &added_objects.join(", ")),
         ("{type_tables}", &list(table, &TYPE_TABLES)),
         ("{added_functions}", &list(table, &ADDED_FUNCTIONS)),
         ("{lock}", &lock(table)),
@@ -207,7 +139,7 @@ pub(super) fn expand(template: &str, table: &TableName) -> String {
         ("{installed_revision}", &installed),
     ];
     let mut sql = template.to_owned();
-    for (placeholder, text) in FRAGMENTS.into_iter().chain(own_fragments) {
+    for (placeholder, text) in fragments().chain(own_fragments) {
         sql = sql.replace(placeholder, text);
     }
     let name = |found: &Captures<'_>| match &found[1] {
@@ -215,6 +147,12 @@ pub(super) fn expand(template: &str, table: &TableName) -> String {
         _ => identifier(&format!("{}{}", table.name, &found[2])),
     };
     NAME.replace_all(&sql, name).into_owned()
+}
+
+/// The placeholders that `fragments.sql` defines, with their texts.
+fn fragments<'a>() -> impl Iterator<Item = (&'a str, &'a str)> {
+    let paragraphs = include_str!("fragments.sql").trim_end().split("\n\n");
+    paragraphs.filter_map(|paragraph| paragraph[paragraph.find('{')?..].split_once(" = "))
 }
 
 /// The quoted and qualified name of the table or function with this suffix.

@@ -47,20 +47,20 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
 }
 
 #[tokio::test]
-async fn events_of_other_types_are_kept_until_their_type_is_requested() -> Result<()> {
+async fn a_worker_takes_only_its_own_types_in_each_keys_order() -> Result<()> {
     let (_server, mut client) = database().await?;
     let refusal = received::request(&mut client, &["Deleted"]).await;
     assert!(matches!(refusal, Err(RequestError::FunctionsOutdated)), "{refusal:?}");
     deliver(&client, "public", "received_events").await?;
 
     let mut taken = Vec::new();
-    for types in [&["Deleted"][..], &["Placed", "orders"]] {
-        assert_eq!(received::request(&mut client, types).await?, [""; 0]);
+    assert_eq!(received::request(&mut client, &["Deleted", "Placed", "orders"]).await?, [""; 0]);
+    for types in [&["Deleted"][..], &["Placed", "orders"], &["Deleted"]] {
         let transaction = client.transaction().await?;
         let events = received::take_types(&transaction, types, 10).await?;
         taken.push(Vec::from_iter(events.iter().map(|event| event.seq)));
         transaction.commit().await?;
     }
-    assert_eq!(taken, [vec![2], vec![1, 3]]);
+    assert_eq!(taken, [vec![], vec![1, 3], vec![2]]);
     Ok(())
 }

@@ -46,23 +46,24 @@ pub(crate) const CONTEXT: &str =
 /// Creates a subscription's table with pillion's own SQL, and inserts two events of the key `42` and a binary one.
 pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result<()> {
     let mut sql = format!("CREATE SCHEMA IF NOT EXISTS {schema};");
-    let functions = include_str!("../../../cdc/src/subscription/functions.sql");
-    // Only pillion uses the rest of that file.
-    let functions =
-        &functions[functions.find("{types.sql}").unwrap_or(0)..functions.find("-- For pillion only").unwrap_or(0)];
-    let template = [
+    let mut template = concat!(
         "DO $migration$ BEGIN\n",
-        include_str!("../../../cdc/src/subscription/migrations/001_events.sql")
-            .split_once("-- The events that are waiting for a handler.")
-            .unwrap_or_default()
-            .1,
+        include_str!("../../../cdc/src/subscription/migrations/001_events.sql"),
         include_str!("../../../cdc/src/subscription/migrations/003_event_types.sql"),
         include_str!("../../../cdc/src/subscription/migrations/004_worker_version.sql"),
+        include_str!("../../../cdc/src/subscription/migrations/007_queue.sql"),
         "END $migration$;\n",
-        &functions.replace("{types.sql}", include_str!("../../../cdc/src/subscription/types.sql")),
+        include_str!("../../../cdc/src/subscription/queue.sql"),
+        include_str!("../../../cdc/src/subscription/types.sql"),
         include_str!("../../../cdc/src/subscription/workers.sql"),
-    ]
-    .concat();
+        include_str!("../../../cdc/src/subscription/revision.sql"),
+    )
+    .to_owned();
+    for paragraph in include_str!("../../../cdc/src/subscription/fragments.sql").split("\n\n") {
+        if let Some((name, text)) = paragraph.find('{').and_then(|start| paragraph[start..].split_once(" = ")) {
+            template = template.replace(name, text);
+        }
+    }
     for (index, part) in template.split(['{', '}']).enumerate() {
         sql += &match part.strip_prefix("table") {
             _ if index % 2 == 0 => part.to_owned(),
@@ -71,12 +72,12 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
             None if part == "event_columns" => {
                 "id, type, key, payload, encoding, topic, partition, record_offset, lane".to_owned()
             }
-            None if part == "type_name" => "coalesce(e.type, e.topic)".to_owned(),
+            None if part == "type_name" => "coalesce(nullif(e.type, ''), e.topic)".to_owned(),
             None if part == "lock" => "pg_advisory_xact_lock(1)".to_owned(),
-            None if part == "set_aside_max" => "100".to_owned(),
+            None if part == "trigger" => part.to_owned(),
             None if part.ends_with("revision") => "2".to_owned(),
-            None if part.starts_with("index") => format!("\"{name}_{part}\""),
-            None if ["comment", "channel"].contains(&part) => format!("'{name}'"),
+            None if part.starts_with("index") => format!("\"{name}{}\"", &part["index".len()..]),
+            None if ["comment", "channel", "added_objects"].contains(&part) => format!("'{name}'"),
             None => format!("{{{part}}}"),
         };
     }

@@ -156,7 +156,7 @@ async fn only_the_selected_events_are_moved_or_cancelled() -> Result<()> {
 }
 
 #[tokio::test]
-async fn events_of_other_types_are_kept_until_their_type_is_requested() -> Result<()> {
+async fn a_worker_takes_only_its_own_types_in_each_keys_order() -> Result<()> {
     let (server, client) = database().await?;
     let mut connection = PgConnection::connect(&server.url()).await?;
     let refusal = received::request(&mut connection, &["Deleted"]).await;
@@ -164,13 +164,13 @@ async fn events_of_other_types_are_kept_until_their_type_is_requested() -> Resul
     deliver(&client, "public", "received_events").await?;
 
     let mut taken = Vec::new();
-    for types in [&["Deleted"][..], &["Placed", "orders"]] {
-        assert_eq!(received::request(&mut connection, types).await?, [""; 0]);
+    assert_eq!(received::request(&mut connection, &["Deleted", "Placed", "orders"]).await?, [""; 0]);
+    for types in [&["Deleted"][..], &["Placed", "orders"], &["Deleted"]] {
         let mut transaction = connection.begin().await?;
         let events = received::take_types(&mut transaction, types, 10).await?;
         taken.push(Vec::from_iter(events.iter().map(|event| event.seq)));
         transaction.commit().await?;
     }
-    assert_eq!(taken, [vec![2], vec![1, 3]]);
+    assert_eq!(taken, [vec![], vec![1, 3], vec![2]]);
     Ok(())
 }

@@ -158,7 +158,12 @@ async fn handle_events(client: &Client, types: Option<&str>, rest_ms: u64, rando
             pause(600).await;
             client.batch_execute("COMMIT").await
         }
-        (0..20, _) => client.batch_execute("ROLLBACK").await,
+        // Each rollback counts as a failure, and so many delays would stop the keys. A new version of the row has no trace of it.
+        (0..20, _) => {
+            let rows = "SELECT seq FROM received_events WHERE xmax <> '0' FOR UPDATE SKIP LOCKED";
+            client.batch_execute("ROLLBACK").await?;
+            client.batch_execute(&format!("UPDATE received_events SET attempts = attempts WHERE seq IN ({rows})")).await
+        }
         _ => client.batch_execute("COMMIT").await,
     }
 }

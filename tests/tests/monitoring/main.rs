@@ -141,8 +141,8 @@ async fn only_administrators_see_keys_and_errors() -> Result<()> {
         wait_for(texts[0], || async { get("admin", "/api/overview").await.map(has_all) }).await
     };
     until([r#""pending":0"#, r#""isBlocked":false"#]).await?;
-    let events = "INSERT INTO received_events (key, topic, partition, record_offset, attempts, error)
-        VALUES ('private key', 'private', 0, 0, 1, 'private error');
+    let events = "INSERT INTO received_events (key, topic, partition, record_offset, attempts, error, retry_at)
+        VALUES ('private key', 'private', 0, 0, 1, 'private error', now());
         ALTER TABLE outbox ADD CONSTRAINT private_rule CHECK (false);
         INSERT INTO later (id, aggregatetype, aggregateid, type, deliver_at) VALUES (gen_random_uuid(), 'a', 'b', 'c', now())";
     connect(&server.url()).await?.batch_execute(events).await?;

@@ -195,7 +195,8 @@ impl Node {
         self.execute("SELECT typed_heartbeat('{Known,Unknown}')").await?;
         self.configured(broker.cli("subscription redeliver typed --discarded --yes")).succeed().await?;
         let client = self.postgres.connect_to("shop").await?;
-        let keys: String = client.query_one("SELECT string_agg(key, ' ' ORDER BY key) FROM typed", &[]).await?.get(0);
+        let both = "SELECT string_agg(key, ' ' ORDER BY key) FROM typed HAVING count(*) >= 2";
+        let keys: String = wait_for("the catch-up", || async { Ok(client.query_opt(both, &[]).await?) }).await?.get(0);
         ensure!(keys == "aside discarded", "{keys}");
         Ok(())
     }

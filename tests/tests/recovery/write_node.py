@@ -225,7 +225,7 @@ def leave_unhandled_events(node: Node) -> None:
     node.postgres.query("SELECT typed_heartbeat('{Known}')")
     for key, kind in (("discarded", "Known"), ("aside", "Unknown")):
         node.client(f"produce typed -k {key} -H id={key} -H type={kind}", "1\n")
-    node.until("EXISTS (TABLE typed) AND EXISTS (TABLE typed_aside)")
+    node.until("EXISTS (TABLE typed) AND EXISTS (TABLE typed_skipped)")
     [[number]] = node.postgres.query("SELECT seq FROM typed")
     node.configured(f"subscription discard typed --seq {number}")
 

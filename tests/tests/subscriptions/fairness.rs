@@ -1,4 +1,4 @@
-//! The order and the cost of `take` when handlers roll back, hang or fail.
+//! The order of takes when handlers roll back, hang or fail. `backlogs` tests their cost.
 
 use anyhow::Result;
 use pillion_test_kit::wait_for;
@@ -16,59 +16,48 @@ async fn add(scene: &Scene, count: u32, key: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolled_back_event_yields_but_does_not_starve() -> Result<()> {
-    let scene = Scene::start().await?;
-    add(&scene, 4, "greatest(n, 2)").await?;
-    let (roll_back, database) = (format!("BEGIN; {TAKE}; ROLLBACK;"), &scene.database);
-    assert_eq!(words(database, &roll_back.repeat(6)).await?, "1 3 4 1 3 4");
-    add(&scene, 2, "NULL").await?;
-    database.batch_execute("UPDATE received_events SET received_at = now() + '1 hour' WHERE seq = 6").await?;
-    assert_eq!(words(database, &format!("BEGIN; {TAKE}; COMMIT;").repeat(6)).await?, "5 1 2 3 4 6");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_bad_event_is_separated_from_its_batch() -> Result<()> {
     let scene = Scene::start().await?;
-    for fails_all in [false, true] {
+    for reports_failures in [false, true] {
         scene.database.batch_execute("TRUNCATE received_events RESTART IDENTITY").await?;
         add(&scene, 20, "n").await?;
-        for _ in 0..40 {
+        wait_for("the good events", || async {
             let batch = words(&scene.database, "BEGIN; SELECT seq FROM received_events_take(50)").await?;
             let is_bad = batch.split(' ').any(|seq| seq == "7");
             scene.database.batch_execute(if is_bad { "ROLLBACK" } else { "COMMIT" }).await?;
-            for seq in batch.split(' ').filter(|_| is_bad && fails_all) {
-                let due = format!("UPDATE received_events SET retry_at = now() WHERE seq = {seq}");
-                scene.database.batch_execute(&format!("SELECT received_events_fail({seq}, ''); {due}")).await?;
+            for seq in batch.split(' ').filter(|_| is_bad && reports_failures) {
+                scene.database.batch_execute(&format!("SELECT received_events_fail({seq}, '')")).await?;
             }
-        }
-        assert_eq!(words(&scene.database, "SELECT seq FROM received_events").await?, "7");
+            Ok((words(&scene.database, "SELECT seq FROM received_events").await? == "7").then_some(()))
+        })
+        .await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retries_and_new_events_run_in_the_order_in_which_they_became_ready() -> Result<()> {
+async fn the_keys_of_a_type_take_turns() -> Result<()> {
     let scene = Scene::start().await?;
-    add(&scene, 3, "n").await?;
-    for seq in [2, 1] {
-        let due = format!("UPDATE received_events SET attempts = 1, retry_at = now() WHERE seq = {seq}");
-        scene.database.batch_execute(&due).await?;
-        add(&scene, 1, "NULL").await?;
-    }
-    assert_eq!(words(&scene.database, &format!("BEGIN; {TAKE}; COMMIT;").repeat(5)).await?, "3 2 4 1 5");
+    add(&scene, 5, "greatest(n, 3)").await?;
+    assert_eq!(words(&scene.database, &format!("BEGIN; {TAKE}; COMMIT;").repeat(5)).await?, "1 4 5 2 3");
     Ok(())
 }
 
+/// Each of four queues is first in a quarter of the takes, so one of them is missed by 100 takes once in 10¹² runs.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_takes_new_events_before_retries_that_have_been_due_for_less_than_a_minute() -> Result<()> {
+async fn types_and_retries_wait_for_no_backlog() -> Result<()> {
     let scene = Scene::start().await?;
-    add(&scene, 3, "n").await?;
-    let due = "UPDATE received_events SET attempts = 2, retry_at = now() - CASE seq WHEN 3 THEN interval '1 hour' ELSE '1 s' END";
-    scene.database.batch_execute(due).await?;
-    add(&scene, 1, "NULL").await?;
-    let take = "BEGIN; SELECT seq FROM received_events_take_types('{t}'); COMMIT;";
-    assert_eq!(words(&scene.database, &take.repeat(2)).await?, "3 4");
+    add(&scene, 2002, "n").await?;
+    let kinds = "UPDATE received_events SET attempts = 5, retry_at = now() - interval '1 hour' WHERE seq <= 1000;
+        UPDATE received_events SET attempts = 1, retry_at = now() WHERE seq = 2001;
+        UPDATE received_events SET type = 'Rare' WHERE seq = 2002";
+    scene.database.batch_execute(kinds).await?;
+    let take = "BEGIN; SELECT seq FROM received_events_take_types('{t,Rare}'); COMMIT;".repeat(100);
+    let taken = words(&scene.database, &take).await?;
+    assert!(["1", "1001", "2001", "2002"].iter().all(|seq| taken.split(' ').any(|it| it == *seq)), "{taken}");
+
+    scene.command("retry billing --seq 1000").succeed().await?;
+    assert!(words(&scene.database, &take).await?.split(' ').any(|seq| seq == "1000"));
     Ok(())
 }
 
@@ -92,6 +81,8 @@ async fn an_abort_ends_only_the_session_of_its_own_attempt() -> Result<()> {
     let worker = scene.postgres.connect().await?;
     let take = "BEGIN; SELECT received_events_attempt(60) FROM received_events_take_types('{t}')";
     let earlier = words(&worker, &format!("{take}; ROLLBACK")).await?;
+    // A new version of the row has no trace of the rollback.
+    scene.database.batch_execute("UPDATE received_events SET attempts = 0").await?;
     let current = words(&worker, take).await?;
 
     scene.database.batch_execute(&format!("SELECT received_events_abort(1, 'late', {earlier})")).await?;
@@ -119,7 +110,7 @@ async fn a_large_batch_has_the_first_event_of_each_free_key() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hung_session_is_named_and_an_event_that_keeps_coming_back_is_failing() -> Result<()> {
+async fn a_hung_session_is_named() -> Result<()> {
     let scene = Scene::start().await?;
     add(&scene, 1, "n").await?;
     let worker = scene.postgres.connect().await?;
@@ -131,57 +122,17 @@ async fn a_hung_session_is_named_and_an_event_that_keeps_coming_back_is_failing(
         let output = format!("{:?}", scene.command(command).output().await?);
         assert!(output.contains(&format!("pg_terminate_backend({pid})")), "{output}");
     }
-    let _running = scene.subscribe(&[])?;
-    wait_for("a recorded failure", || async {
-        let attempts = format!("ROLLBACK; SELECT max(attempts) FROM received_events; BEGIN; {TAKE}");
-        Ok((!words(&worker, &attempts).await?.starts_with('0')).then_some(()))
-    })
-    .await?;
-    assert!(scene.command("failing billing").succeed().await?.contains("keeps rolling back"));
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_take_reads_the_table_at_most_once_despite_a_busy_key_and_an_old_snapshot() -> Result<()> {
-    let scene = Scene::start().await?;
-    let buffers = async |query: &str| -> Result<u64> {
-        let plan = words(&scene.database, &format!("EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {query}")).await?;
-        let plan = &serde_json::from_str::<serde_json::Value>(&plan)?[0]["Plan"];
-        Ok(["Shared Hit Blocks", "Shared Read Blocks"].iter().map(|name| plan[name].as_u64().unwrap()).sum())
-    };
-    let (report, worker) = (scene.postgres.connect().await?, scene.postgres.connect().await?);
-    scene.database.batch_execute("ALTER TABLE received_events SET (autovacuum_enabled = off)").await?;
-    for (key, handled) in [("1", 2000), ("n % 30", 2000), ("n", 0)] {
-        add(&scene, 4000, key).await?;
-        report.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
-        worker.batch_execute(&format!("DELETE FROM received_events WHERE seq <= {handled}")).await?;
-        worker.batch_execute("BEGIN; SELECT received_events_take(30)").await?;
-        // The first call plans the function's statements.
-        let (_, cost) = (buffers(TAKE).await?, buffers(TAKE).await?);
-        let limit =
-            if handled == 0 { 40 } else { 2 * buffers("SELECT min(seq) FROM received_events GROUP BY lane").await? };
-        assert!(cost <= limit, "{key}: {cost} buffers, of at most {limit}");
-        report.batch_execute("ROLLBACK").await?;
-        worker.batch_execute("ROLLBACK; TRUNCATE received_events RESTART IDENTITY").await?;
-    }
-    add(&scene, 4000, "n").await?;
-    worker.batch_execute("UPDATE received_events SET attempts = 2, retry_at = now()").await?;
-    wait_for("retries to drain at a constant cost", || async { Ok((buffers(TAKE).await? < 200).then_some(())) })
-        .await?;
-    scene.until("SELECT count(*) > 3900 FROM received_events", "t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_misuse_that_loses_or_hides_events_causes_a_warning() -> Result<()> {
     let scene = Scene::start().await?;
     add(&scene, 20, "n").await?;
-    let hidden = "CREATE ROLE worker; GRANT ALL ON received_events TO worker; ALTER TABLE received_events ENABLE ROW LEVEL SECURITY";
+    let hidden = "CREATE ROLE worker; GRANT ALL ON received_events, received_events_workers TO worker; ALTER TABLE received_events ENABLE ROW LEVEL SECURITY";
     for (statements, expected) in [
         (format!("BEGIN; {TAKE}; COMMIT; SELECT received_events_fail(1, '')"), "has committed its take"),
         (format!("BEGIN; {TAKE}; ROLLBACK; SELECT received_events_fail(2, ''), received_events_fail(1, '')"), "none"),
-        ("SELECT * FROM received_events_take(5) e WHERE type = 'x'".to_owned(), "deleted too"),
-        ("SELECT * FROM received_events_take(5) LIMIT 1".to_owned(), "deleted too"),
-        (format!("CREATE TABLE handled AS {TAKE} LIMIT 1"), "none"),
         (format!("{hidden}; SET ROLE worker; {TAKE}"), "row-level security"),
     ] {
         let (client, mut connection) = tokio_postgres::connect(&scene.postgres.url(), NoTls).await?;

@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod backlogs;
+mod catch_up;
+mod concurrency;
 mod event_types;
 mod fairness;
 mod handlers;

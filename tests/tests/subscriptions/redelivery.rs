@@ -76,6 +76,7 @@ async fn a_rebuild_applies_each_event_once_and_in_order() -> Result<()> {
         scene.produce("a6#6:Placed").await?;
         scene.until("SELECT count(*) FROM received_events WHERE payload = 'a6'", "1").await?;
         scene.run_workers(ALL, "5 seconds").await?;
+        scene.until_caught_up().await?;
         assert_eq!(scene.handle(ALL).await?, "a1 a2 a3 a4 a5 a6", "{rebuild}");
     }
     Ok(())
@@ -91,12 +92,15 @@ async fn a_redelivered_event_waits_for_the_one_of_its_key_that_is_being_handled(
     worker.batch_execute("SELECT received_events_take(); COMMIT; BEGIN; SELECT received_events_take()").await?;
 
     let plan = scene.command("redeliver billing --key a --yes --json").json().await?;
-    let counts = json!({ "name": "Placed", "events": 1, "handledBefore": 1, "taken": 1, "discarded": 0, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
+    let counts = json!({ "name": "Placed", "events": 1, "handledBefore": 1, "discarded": 0, "unknown": 0, "waiting": 2, "withoutHandler": 0 });
     assert_eq!(plan["heldKeys"], json!(["a"]));
     assert_eq!((&plan["types"], &plan["redelivered"]), (&json!([counts]), &json!(1)));
     assert_eq!(scene.handle(ALL).await?, "");
     worker.batch_execute("COMMIT").await?;
-    assert_eq!(scene.handle(ALL).await?, "a1 a3");
+    // The slow handler has also locked the next event. The command has named the key, and its advice restores the order.
+    assert_eq!(scene.handle(ALL).await?, "a3 a1");
+    scene.command("redeliver billing --key a --yes").succeed().await?;
+    assert_eq!(scene.handle(ALL).await?, "a1 a2 a3");
     Ok(())
 }
 
@@ -196,9 +200,9 @@ async fn ignored_and_discarded_events_come_back_once_by_the_command_in_the_worke
     scene.until_received("a1 b1 c1").await?;
     scene.command("discard billing --seq 2").succeed().await?;
     scene.request("Placed").await?;
-    scene.run_workers("Placed", "5 days").await?;
+    scene.run_workers("Placed", "8 days").await?;
     scene.produce("a2:Viewed").await?;
-    scene.until("SELECT sum(ignored) FROM received_events_types", "2").await?;
+    scene.until("SELECT sum(skipped) FROM received_events_types", "2").await?;
     assert_eq!(scene.handle(ALL).await?, "c1");
     let (_, early, _) = scene.command("redeliver billing --ignored --yes").output().await?;
     assert!(early.contains("has a handler for their type: 2 events"), "{}", early);
@@ -216,6 +220,25 @@ async fn ignored_and_discarded_events_come_back_once_by_the_command_in_the_worke
     scene.command("redeliver billing --ignored --discarded --yes").succeed().await?;
     assert_eq!(scene.handle(ALL).await?, "b1");
     assert!(scene.command("redeliver billing --ignored --discarded --yes").fail().await?.contains("no event"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_redelivery_that_names_a_given_up_type_takes_it_up_again() -> Result<()> {
+    let scene = Scene::start().await?;
+    let _running = scene.subscribe(&[])?;
+    scene.request("Placed,Paid").await?;
+    scene.run_workers("Placed", "2 minutes").await?;
+    scene.produce("a1#1:Paid a2#2:Placed").await?;
+    scene.until_received("a1 a2").await?;
+    scene.command("ignore billing --type Paid").succeed().await?;
+    assert!(scene.command("redeliver billing --ignored --yes").fail().await?.contains("no event"));
+
+    scene.command("redeliver billing --ignored --type Paid --yes").succeed().await?;
+    scene.produce("b1#3:Paid").await?;
+    scene.until_received("a1 a2 b1").await?;
+    assert_eq!(scene.handle("Placed").await?, "");
+    assert_eq!(scene.handle("Placed,Paid").await?, "a1 a2 b1");
     Ok(())
 }
 

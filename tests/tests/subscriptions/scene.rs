@@ -1,9 +1,12 @@
 //! A broker, a database, and the subscription `billing` to the topic `orders`.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use pillion_client::{Client, ClientConfig, Compression, Header, ProducerConfig, ProducerRecord};
-use pillion_test_kit::{Pillion, Program, Running, wait_for};
+use pillion_test_kit::{Pillion, Program, Running, http, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
+use serde_json::Value;
 
 pub(crate) struct Scene {
     pub(crate) broker: Running,
@@ -47,39 +50,42 @@ impl Scene {
         format!("postgresql://{role}@{}", self.postgres.url().split_once('@').unwrap().1)
     }
 
-    /// Requests the types in a comma-separated list, and returns the messages. The workers then count as running for an hour.
+    /// Requests the types in a comma-separated list, and returns the messages.
     pub(crate) async fn request(&self, types: &str) -> Result<String> {
-        let request = format!(
-            "UPDATE received_events_workers SET requested_at = now() - interval '5 seconds';
-             SELECT received_events_request('{{{types}}}');
-             UPDATE received_events_workers SET requested_at = now() + interval '1 hour';
-             UPDATE received_events_types SET requested_at = now() + interval '1 hour' WHERE name = ANY ('{{{types}}}')"
-        );
-        words(&self.database, &request).await
+        words(&self.database, &format!("SELECT received_events_request('{{{types}}}')")).await
     }
 
     /// Lets time pass in which workers have requested only these types.
     pub(crate) async fn run_workers(&self, types: &str, time: &str) -> Result<()> {
         let pass = format!(
-            "UPDATE received_events_workers SET running_since = running_since - interval '{time}';
-             UPDATE received_events_aside SET received_at = received_at - interval '{time}' WHERE name = '';
-             UPDATE received_events_types SET set_aside_since = set_aside_since - interval '{time}',
-                requested_at = CASE WHEN requested_at IS NOT NULL THEN least(requested_at, now()) - interval '{time}' END"
+            "UPDATE received_events SET received_at = received_at - interval '{time}';
+             UPDATE received_events_workers SET requested_at = requested_at - interval '{time}';
+             UPDATE received_events_types
+             SET first_skipped_at = first_skipped_at - interval '{time}', requested_at = requested_at - interval '{time}'"
         );
         self.database.batch_execute(&pass).await?;
         self.request(types).await.map(drop)
     }
 
-    /// Handles the ready events of these types one by one, and returns their payloads.
+    /// Waits until no type is catching up, and the events that have waited for that are released.
+    pub(crate) async fn until_caught_up(&self) -> Result<()> {
+        let pending = "SELECT count(*) FROM received_events_types WHERE catching_up_since IS NOT NULL;
+            SELECT count(*) FROM received_events WHERE retry_at IS NOT NULL AND attempts = 0";
+        self.until(pending, "0 0").await
+    }
+
+    /// Handles the ready events of these types, and returns their payloads in the order of their numbers. That is the order
+    /// of each key, which the function checks. Different types take turns at random.
     pub(crate) async fn handle(&self, types: &str) -> Result<String> {
-        let take = format!("SELECT payload FROM received_events_take_types('{{{types}}}')");
-        let mut payloads = Vec::new();
-        loop {
-            match words(&self.database, &take).await? {
-                payload if payload.is_empty() => return Ok(payloads.join(" ")),
-                payload => payloads.push(payload),
-            }
+        let take = format!("SELECT seq, lane, payload FROM received_events_take_types('{{{types}}}')");
+        let mut handled = BTreeMap::<i64, (Option<i64>, String)>::new();
+        while let Some(row) = self.database.query_opt(&take, &[]).await? {
+            let (seq, lane): (i64, Option<i64>) = (row.get(0), row.get(1));
+            let is_late = lane.is_some() && handled.range(seq..).any(|(_, (other, _))| *other == lane);
+            anyhow::ensure!(!is_late, "event {seq} was overtaken in its key");
+            handled.insert(seq, (lane, row.get(2)));
         }
+        Ok(Vec::from_iter(handled.into_values().map(|(_, payload)| payload)).join(" "))
     }
 
     /// `pillion subscription`, without the configuration.
@@ -155,6 +161,15 @@ pub(crate) fn record(word: &str) -> ProducerRecord {
 
 pub(crate) fn header(key: &str, value: &[u8]) -> Header {
     Header { key: key.into(), value: Some(value.to_vec().into()) }
+}
+
+/// Waits until the console's response meets a condition, and returns it.
+pub(crate) async fn until_shown(console: &HeldPort, path: &str, is_met: impl Fn(&Value) -> bool) -> Result<Value> {
+    let address = console.address().to_string();
+    let read = || async {
+        Ok(http::get(&address, path).await.ok().filter(|it| it.status == 200).map(|it| it.body).filter(&is_met))
+    };
+    wait_for(path, read).await
 }
 
 /// The values that the statements return, separated by spaces. A null is `-`.

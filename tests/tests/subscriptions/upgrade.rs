@@ -59,47 +59,70 @@ async fn a_start_migrates_every_release_with_its_waiting_failing_and_scheduled_e
             .batch_execute("RESET ROLE; SELECT pg_create_logical_replication_slot('pillion', 'pgoutput')")
             .await?;
         let _running = scene.configured("cdc", &subscription).arg("--adopt-slot").set(&connector).spawn()?;
-        scene.until(REVISIONS, "6").await?;
+        scene.until(REVISIONS, "7").await?;
         scene.database.batch_execute("UPDATE scheduled_events SET deliver_at = now()").await?;
         scene.until(WAITING, "a1 10 no stock a2 0 - b1 0 - 7 0 -").await?;
 
         let owners = "SELECT relowner::regrole FROM pg_class WHERE relname ~ '^received_events'
             UNION SELECT proowner::regrole FROM pg_proc WHERE proname ~ '^received_events'";
         assert_eq!(words(&scene.database, owners).await?, "billing");
-        // The migration counts as a call of `take`, whose workers may have been running.
-        scene.database.batch_execute("SELECT setval('received_events_take_time', 0); SET ROLE worker").await?;
-        scene.database.batch_execute("SELECT received_events_request('{Placed}')").await?;
+        scene.database.batch_execute("SET ROLE worker; SELECT received_events_request('{Placed}')").await?;
         assert_eq!(scene.handle("Placed").await?, "b1 7");
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_yields_to_a_lock_and_loses_nothing_when_it_is_killed() -> Result<()> {
+async fn the_types_of_release_0_5_are_migrated_with_their_events() -> Result<()> {
+    let scene = released(RELEASE_0_5, "pillion").await?;
+    scene.produce("x1:Placed x2:Placed x3:Placed c1#7:Viewed d1#8:Paid d2#9:Placed e1#10:Seen f1#11:Spam").await?;
+    // The handler of Paid is missing, Viewed has never had one, Seen has reached the limit, and Spam was ignored.
+    let types = "INSERT INTO received_events (id, payload, key, lane, type, topic, partition, record_offset)
+        SELECT offset_ + 4, payload, left(payload, 1), ('x' || left(encode(sha256(
+            int4send(6) || 'orders'::bytea || int4send(1) || left(payload, 1)::bytea), 'hex'), 16))::bit(64)::bigint, type, 'orders', 0, offset_
+        FROM (VALUES (3, 'c1', 'Viewed'), (4, 'd1', 'Paid'), (5, 'd2', 'Placed'), (6, 'e1', 'Seen'), (7, 'f1', 'Spam')) e (offset_, payload, type);
+        INSERT INTO received_events_types (name, requested_at, ignored_by)
+        VALUES ('Paid', now() - interval '1 hour', NULL), ('Seen', NULL, 'limit'), ('Spam', NULL, 'command');
+        INSERT INTO received_events_workers VALUES (true, now() - interval '1 hour', now() - interval '5 seconds');
+        INSERT INTO received_events_failures (seq, error) VALUES (3, 'reported late');
+        SELECT received_events_request('{Placed}')";
+    scene.database.batch_execute(types).await?;
+    assert_eq!(words(&scene.database, "SELECT payload FROM received_events_aside ORDER BY seq").await?, "c1 d1");
+
+    let table = "--table pillion.received_events";
+    scene.command(&format!("init billing {table} --apply")).succeed().await?;
+    assert_eq!(words(&scene.database, WAITING).await?, "a1 10 no stock a2 0 - b1 1 reported late c1 0 - d1 0 - d2 0 -");
+    assert_eq!(scene.handle("Placed").await?, "b1");
+    let _running = scene.subscribe(&["table=pillion.received_events", "auto.offset.reset=latest"])?;
+    scene.until("SELECT payload FROM received_events ORDER BY seq", "a1 a2 d1 d2").await?;
+
+    let messages = scene.request("Placed,Paid,Viewed,Seen,Spam").await?;
+    assert!(messages.contains("--ignored --type Seen") && messages.contains("--ignored --type Spam"), "{messages}");
+    scene.until_received("a1 a2 c1 d1 d2").await?;
+    scene.command(&format!("redeliver billing {table} --ignored --yes")).succeed().await?;
+    assert_eq!(scene.handle("Placed,Paid,Viewed,Seen,Spam").await?, "c1 d1 d2 e1 f1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_waits_for_a_handler_and_loses_nothing_when_it_is_killed() -> Result<()> {
     let scene = released(RELEASE_0_2, "public").await?;
     let (worker, take) = (scene.postgres.connect().await?, "SELECT payload FROM received_events_take()");
     assert_eq!(words(&worker, &format!("SET ROLE worker; BEGIN; {take}")).await?, "b1");
-    let holder = scene.postgres.connect().await?;
-    holder
-        .batch_execute(
-            "BEGIN; COMMENT ON FUNCTION received_events_deliver IS NULL; ALTER FUNCTION received_events_deliver COST 1",
-        )
-        .await?;
 
     let mut running = subscribe_as(&scene, "billing")?;
-    running.log_with("waits for a lock, and is tried again").await?;
-    assert_eq!(words(&worker, &format!("ROLLBACK; SET statement_timeout = '5s'; BEGIN; {take}")).await?, "b1");
     scene.until("SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await?;
     running.kill().await?;
-    scene.until("SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'pillion%'", "0").await?;
+    let sessions = "RESET ROLE; SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name LIKE 'pillion%'";
+    scene.until(sessions, "0").await?;
     scene.until(REVISIONS, "1").await?;
-    holder.batch_execute("ROLLBACK").await?;
 
-    // The worker is still handling its event.
     let _running = subscribe_as(&scene, "billing")?;
     scene.produce("c1").await?;
-    scene.until(WAITING, "a1 10 no stock a2 0 - b1 0 - c1 0 -").await?;
-    assert_eq!(words(&worker, &format!("COMMIT; {take}; {take}")).await?, "c1");
+    scene.until("SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await?;
+    worker.batch_execute("COMMIT").await?;
+    scene.until(WAITING, "a1 10 no stock a2 0 - c1 0 -").await?;
+    assert_eq!(words(&worker, &format!("{take}; {take}")).await?, "c1");
     Ok(())
 }
 

@@ -149,16 +149,15 @@ async fn deploys_in_any_order(service: &Service) -> Result<()> {
     let outcome = async {
         worker.log_with("run `pillion setup --apply`").await?;
         let ignored =
-            "INSERT INTO received_events_types (name, ignored_by, ignored) VALUES ('OrderPlaced', 'limit', 3);
-            INSERT INTO received_events_owner (name, token) VALUES ('billing', 0);
-            SELECT setval('received_events_take_time', 0)";
+            "INSERT INTO received_events_types (name, first_skipped_at, skipped) VALUES ('OrderPlaced', '-infinity', 3);
+            INSERT INTO received_events_owner (name, token) VALUES ('billing', 0)";
         scene.database.batch_execute(&format!("{}; {ignored}", scene.command("init billing").succeed().await?)).await?;
         worker.log_with("pillion subscription redeliver billing --ignored --type OrderPlaced").await?;
         let _running = scene.subscribe(&[])?;
         scene.produce("50:OrderRefunded 51:OrderPlaced 52 60:OrderPlaced").await?;
         scene.until(AWAITED_LOCKS, "6").await?;
-        let places = "SELECT payload FROM outbox; SELECT payload FROM received_events_aside ORDER BY seq";
-        scene.until(places, "51 50 52").await?;
+        let places = "SELECT payload FROM outbox; SELECT name FROM received_events_skipped ORDER BY seq";
+        scene.until(places, "51 OrderRefunded orders").await?;
 
         scene.database.batch_execute("UPDATE received_events_types SET requested_at = NULL").await?;
         let requested = "SELECT name FROM received_events_types WHERE requested_at IS NOT NULL ORDER BY name";

@@ -224,7 +224,7 @@ func (w *worker) keepConnected(ctx context.Context, failed *failure, work func(*
 	}
 }
 
-// sendHeartbeats keeps the handlers' events from being set aside, and wakes an idle slot when events arrive.
+// sendHeartbeats requests the handlers' event types, and wakes an idle slot when events arrive.
 func (w *worker) sendHeartbeats(db *pgx.Conn, markReady func()) error {
 	// Through a pooler, the process ids differ and LISTEN does not work.
 	var pid uint32

@@ -270,7 +270,7 @@ public final class Events {
             }
         }
 
-        /** Keeps the handlers' events from being set aside, and returns those that were. */
+        /** Requests the handlers' event types. */
         private void sendHeartbeats(Connection db) throws SQLException, InterruptedException {
             for (var isFirst = true; !isStopping(); isFirst = false) {
                 begin(db);

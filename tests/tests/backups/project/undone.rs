@@ -216,9 +216,9 @@ async fn an_undone_event_that_was_set_aside_is_removed_too() -> Result<()> {
     let running = project.undo_deploy(running, worker).await?;
     let payments = project.payments().await?;
     payments.batch_execute("SELECT pillion.received_events_request('{Other}')").await?;
-    until(&payments, "SELECT count(*) = 2 FROM pillion.received_events_aside").await?;
+    until(&payments, "SELECT count(*) = 2 FROM pillion.received_events_skipped").await?;
     project.recover_as_advised(&running, "").await?;
-    until(&payments, "SELECT count(*) = 0 FROM pillion.received_events_aside").await?;
+    until(&payments, "SELECT count(*) = 0 FROM pillion.received_events_skipped").await?;
     until_healthy(&running).await
 }
 

@@ -40,8 +40,8 @@ pub(super) async fn histories(year: &mut Year) -> Result<usize> {
     year.stop_senders().await?;
     let ([one, other], mut effects) = (&year.services, 0);
     for (sender, receiver) in [(one, other), (other, one)] {
-        until_none(&receiver.database, "(SELECT FROM received_events UNION ALL SELECT FROM received_events_aside) e")
-            .await?;
+        let catching_up = "SELECT FROM received_events_types WHERE catching_up_since IS NOT NULL";
+        until_none(&receiver.database, &format!("(SELECT FROM received_events UNION ALL {catching_up}) e")).await?;
         let mut history = History::read(&sender.database, &receiver.database, "released").await?;
         ensure!(history.sent.iter().any(|sent| sent.due.is_some() && !sent.is_cancelled), "no timer was due");
         super::releases::check_order(&history)?;

@@ -354,7 +354,7 @@ async fn add_partitions(year: &mut Year) -> Result<()> {
 
 /// The workers may need longer than the topics' retention for a backlog, so the records are noted meanwhile.
 async fn until_backlog_is_handled(year: &mut Year) -> Result<()> {
-    let backlog = "received_events WHERE received_at < now() - interval '10 s'";
+    let backlog = "received_events WHERE received_at < now() - interval '10 s' AND key !~ '^release'";
     let deadline = Instant::now() + 4 * PATIENCE;
     loop {
         pause(5000).await;

@@ -1,6 +1,6 @@
 //! The services' releases, which add, rename and remove event types in any order. Each accident strikes during one.
 //!
-//! These events share their keys with the deposits, and count as timers, because only each type's order is promised.
+//! These events have keys of their own, because a rollback holds those up. They count as timers, whose order this module checks.
 
 use std::collections::BTreeMap;
 
@@ -20,22 +20,20 @@ const GENERATIONS: u32 = 15;
 
 /// The type that the senders use at a step, and the types of the two workers.
 fn release(step: u32) -> (u32, [u32; 2]) {
-    let generation = step / 6 % GENERATIONS;
+    let generation = step / 5 % GENERATIONS;
     let (added, renamed) = (2 * generation + 1, 2 * generation + 2);
     let old = 1 << (added - 1) | 1 << REMOVED;
     let (new, newest) = (old | 1 << added, 1 << added | 1 << renamed | 1 << REMOVED);
     [
-        // The sender goes first.
-        (added, [old, old]),
-        // Old and new workers overlap.
+        // The sender goes first, and then old and new workers overlap.
         (added, [old, new]),
         // The workers are rolled back, and deployed again.
         (added, [old, old]),
         (added, [new, new]),
         // The sender renames the type. The workers follow, and drop their oldest handler.
-        (renamed, [new, new]),
         (renamed, [new, newest]),
-    ][step as usize % 6]
+        (renamed, [newest, newest]),
+    ][step as usize % 5]
 }
 
 /// Deploys both services' next release, and sends its events before and after the workers change.
@@ -46,6 +44,14 @@ pub(super) async fn deploy_next(year: &mut Year) -> Result<()> {
         send(year, 1 - index, sent_type).await?;
         year.services[index].deploy(workers, &mut year.random).await?;
         send(year, 1 - index, sent_type).await?;
+        if workers.iter().all(|types| types & 1 << sent_type == 0) {
+            // The running workers handle this type, but it must wait for the events of the missing handler.
+            send(year, 1 - index, sent_type - 1).await?;
+        }
+        // The topics' retention is much shorter than some accidents, and would delete the events that are set aside.
+        let is_caught_up =
+            format!("name = 'Type{sent_type}' AND requested_at IS NOT NULL AND catching_up_since IS NULL");
+        until_some(&year.services[index].database, &format!("received_events_types WHERE {is_caught_up}")).await?;
     }
     Ok(())
 }
@@ -67,16 +73,17 @@ pub(super) async fn remove_handler(year: &mut Year) -> Result<()> {
     year.services[0].deploy(workers.map(|types| types & !(1 << REMOVED)), &mut year.random).await?;
     send(year, 1, REMOVED).await?;
     year.until_caught_up().await?;
-    until_some(&year.services[0].database, &count("set_aside", KEYS)).await?;
+    let waiting = format!("(SELECT FROM received_events WHERE type = 'Type{REMOVED}' HAVING count(*) = {KEYS}) e");
+    until_some(&year.services[0].database, &waiting).await?;
 
     // The command refuses for a few seconds after the last request.
     let ignore = command(&year.folder, &format!("subscription ignore {name} --type Type{REMOVED}"));
     wait_for("the type to be ignored", || async { Ok(ignore.succeed().await.ok()) }).await?;
     send(year, 1, REMOVED).await?;
-    until_some(&year.services[0].database, &count("ignored", 2 * KEYS)).await?;
+    until_some(&year.services[0].database, &count("skipped", 2 * KEYS)).await?;
 
     year.services[0].deploy(workers, &mut year.random).await?;
-    until_some(&year.services[0].database, &count("(ignored_by IS NULL)::int", 1)).await?;
+    until_some(&year.services[0].database, &count("is_given_up::int", 0)).await?;
     command(&year.folder, &format!("subscription redeliver {name} --ignored --yes")).succeed().await.map(drop)
 }
 
@@ -86,19 +93,20 @@ async fn send(year: &mut Year, sender: usize, event_type: u32) -> Result<()> {
     let amount = i64::from(event_type) * TYPE_FACTOR + year.release_events;
     let statement = format!(
         "WITH events AS (INSERT INTO sent (id, key, amount, due)
-            SELECT gen_random_uuid(), n, {amount}, now() FROM generate_series(0, {KEYS} - 1) n RETURNING *)
+            SELECT gen_random_uuid(), 'release-' || n, {amount}, now() FROM generate_series(0, {KEYS} - 1) n RETURNING *)
          INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
          SELECT id, 'account', key, 'Type{event_type}', to_jsonb(amount) FROM events"
     );
     year.services[sender].execute(&statement).await
 }
 
-/// Fails unless the events of each type and key took effect in order.
+/// Fails unless the events of each key took effect in order. Only those of the type that was given up may come late.
 pub(super) fn check_order(history: &History) -> Result<()> {
     let mut latest = BTreeMap::new();
     for effect in history.effects.iter().filter(|effect| effect.amount >= TYPE_FACTOR) {
-        let earlier = latest.insert((&effect.key, effect.amount / TYPE_FACTOR), effect.amount);
-        ensure!(earlier < Some(effect.amount), "{effect:?} took effect after the amount {earlier:?}");
+        let (was_given_up, number) = (effect.amount / TYPE_FACTOR == i64::from(REMOVED), effect.amount % TYPE_FACTOR);
+        let earlier = latest.insert((&effect.key, was_given_up), number);
+        ensure!(earlier < Some(number), "{effect:?} took effect after the number {earlier:?}");
     }
     ensure!(!latest.is_empty(), "no event of a new type took effect");
     Ok(())

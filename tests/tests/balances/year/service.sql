@@ -28,8 +28,3 @@ BEGIN
     RETURN OLD;
 END $$;
 CREATE TRIGGER keep_during_outage BEFORE DELETE ON outbox FOR EACH ROW EXECUTE FUNCTION keep_during_outage();
-
--- The events of a type whose workers have gone are set aside after a minute. Here that takes ten seconds.
-DO $$ BEGIN
-    EXECUTE replace(pg_get_functiondef('received_events_wanted'::regproc), '1 minute', '10 seconds');
-END $$;
