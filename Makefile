@@ -324,7 +324,7 @@ test-kubernetes: ## Run the manifests and the chart through rollouts and full an
 	python3 tests/kubernetes/run.py $(ONLY)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-fan-out bench-workers bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
+.PHONY: build-bench bench bench-fan-out bench-workers bench-backlogs bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -375,6 +375,10 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 bench-workers: ## Measure each worker's events per second beside Graphile Worker and a bare DELETE loop; ROUNDS=3, ONLY="node go", PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=workers.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--languages $(ONLY))
+
+bench-backlogs: ## Measure the pages and CPU time of a take beside each kind of backlog; BASELINE=program compares another build, PILLION=program
+	@test -n "$(PILLION)" || $(build-debug)
+	@BENCHMARK=backlogs.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(BASELINE)
 
 bench-fan-out: ## Measure what an event costs PostgreSQL with ten services and with two, if one handles it; ROUNDS=3, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion

@@ -8,10 +8,10 @@ use crate::scene::{consume, start, until};
 
 const SMALLEST_BUDGET: &str = "memory.budget.bytes = 8388608";
 /// The budget of a 64 MiB container.
-const USUAL_BUDGET: &str = "memory.budget.bytes = 40265280";
+pub(super) const USUAL_BUDGET: &str = "memory.budget.bytes = 40265280";
 const OVERSIZED_ROW: &str = "SELECT 'order', 'k', 'Placed', to_jsonb(repeat('x', 60000000))";
 
-fn peak_bytes(running: &Running) -> Result<u64> {
+pub(super) fn peak_bytes(running: &Running) -> Result<u64> {
     Process::new(running.process_id().context("pillion has exited")?).peak_resident_bytes()
 }
 

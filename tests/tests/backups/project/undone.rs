@@ -2,8 +2,10 @@
 
 use anyhow::Result;
 use pillion_test_kit::{Running, wait_for};
+use pillion_test_postgres::Server;
 use pillion_tests::proxy::Proxy;
 
+use super::memory::{USUAL_BUDGET, peak_bytes};
 use super::{INSERT, Project, TEN_SLOTS, printed_command, until_healthy, until_problems};
 use crate::scene::{EVENTS, RESUME, consume, lines, until};
 
@@ -219,7 +221,107 @@ async fn an_undone_event_that_was_set_aside_is_removed_too() -> Result<()> {
     until(&payments, "SELECT count(*) = 2 FROM pillion.received_events_skipped").await?;
     project.recover_as_advised(&running, "").await?;
     until(&payments, "SELECT count(*) = 0 FROM pillion.received_events_skipped").await?;
-    until_healthy(&running).await
+    until_healthy(&running).await?;
+
+    project.send(4..=4).await?;
+    until(&payments, "SELECT count(*) = 1 FROM pillion.received_events_skipped").await?;
+    payments.batch_execute("SELECT pillion.received_events_request('{Placed}')").await?;
+    project.assert_waiting(&running, &[4]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undone_event_that_was_handled_is_reported_although_it_was_redelivered() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    project.dump("orders").await?;
+    project.send(100..=101).await?;
+    project.until_received(&running, 101).await?;
+    project.payments().await?.batch_execute("DELETE FROM pillion.received_events WHERE payload <> '101'").await?;
+    project.command("subscription redeliver payments --all --yes").succeed().await?;
+    let running = project.restore_orders(running).await?;
+    project.recover_as_advised(&running, "").await?;
+
+    project.assert_waiting(&running, &[1, 2, 3]).await?;
+    until_problems(&running, |list| list.contains(HANDLED) && list.contains("lists 1 of them")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removing_an_undone_event_waits_for_its_keys_handler_and_does_not_read_the_backlog() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run_with_history().await?;
+    let payments = project.payments().await?;
+    // The backlog's payloads are stored apart, so the statistics show whether they are read.
+    let backlog = "DELETE FROM pillion.received_events WHERE payload <> '3';
+        ALTER TABLE pillion.received_events ALTER payload SET STORAGE EXTERNAL;
+        INSERT INTO pillion.received_events (type, payload, lane, topic, partition, record_offset, earlier_from)
+        SELECT 'Imported', repeat('x', 3000), n, topic, 0, n, NULL FROM pillion.received_events, generate_series(1, 5000) n";
+    payments.batch_execute(backlog).await?;
+    let running = project.undo_deploy(running, "").await?;
+    let worker = project.payments().await?;
+    worker.batch_execute("BEGIN; SELECT pillion.received_events_take_types('{Placed}')").await?;
+    let payload_reads =
+        "SELECT toast_blks_read + toast_blks_hit FROM pg_statio_user_tables WHERE relname = 'received_events'";
+    payments.batch_execute("SELECT pg_stat_force_next_flush()").await?;
+    let before: i64 = payments.query_one(payload_reads, &[]).await?.get(0);
+
+    project.recover_as_advised(&running, "").await?;
+    until(
+        &payments,
+        "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'transactionid' AND query ~ '^WITH lost'",
+    )
+    .await?;
+    worker.batch_execute("COMMIT").await?;
+    until(&payments, "SELECT count(*) = 0 FROM pillion.received_events WHERE type = 'Placed'").await?;
+    project.stop(running).await?;
+    until(&payments, "SELECT count(*) = 0 FROM pg_stat_activity WHERE application_name LIKE 'pillion%'").await?;
+    let after: i64 = payments.query_one(payload_reads, &[]).await?.get(0);
+    assert!(after - before < 1000, "{} pages of other payloads were read", after - before);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn twenty_subscriptions_remove_undone_events_within_the_budget() -> Result<()> {
+    let mut project = Project::new(TEN_SLOTS, USUAL_BUDGET).await?;
+    let tables = Vec::from_iter((0..18).map(|number| format!("inbox{number}")));
+    // This server survives the failover, so its subscriptions have the lost events.
+    let receivers = Server::start().await?;
+    let database = receivers.connect().await?;
+    let start = async |project: &Project| {
+        let url = format!("postgres.url={}", receivers.url());
+        let mut command =
+            project.command("run").envs([("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")]);
+        for table in &tables {
+            let settings = [&url, &format!("table={table}"), "topics.pattern=outbox.event.*", "auto.init=true"];
+            command = command.set(settings.map(|setting| format!("subscription.{table}.{setting}")));
+        }
+        crate::scene::start(command).await
+    };
+    let until_each_has = async |count: u32| {
+        for table in &tables {
+            until(&database, &format!("SELECT to_regclass('{table}') IS NOT NULL")).await?;
+            until(&database, &format!("SELECT count(*) = {count} FROM {table}")).await?;
+        }
+        anyhow::Ok(())
+    };
+    project.stop(project.run_with_history().await?).await?;
+    let running = start(&project).await?;
+    until_each_has(3).await?;
+    let usual = peak_bytes(&running)?;
+    let promoted = project.copy_server().await?;
+    project
+        .execute(&format!(
+            "{INSERT} SELECT 'order', n, 'Lost', to_jsonb(repeat('x', 2000)) FROM generate_series(1, 1500) n"
+        ))
+        .await?;
+    until_each_has(1503).await?;
+    project.stop(running).await?;
+    project.replace_server(promoted);
+
+    let running = start(&project).await?;
+    until_each_has(3).await?;
+    let added = peak_bytes(&running)?.saturating_sub(usual);
+    assert!(added < 14 << 20, "{added} bytes");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
