@@ -6,14 +6,17 @@
 //! the end, and hold up their keys.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::ops::Range;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Offset};
 use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::batch::{Batch, record_bytes, type_name};
 use super::database::Database;
+use super::delivery::Counts;
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
 use super::reader::Reader;
@@ -28,7 +31,18 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The delay after a write that a handler has blocked. The delivery writes meanwhile.
 const BUSY_DELAY: Duration = Duration::from_millis(100);
 
-/// The types that a worker has first requested together. Later ones follow, so that no type waits for another's room.
+/// The catch-ups of one session. They run one after another.
+pub(super) struct CatchUp<'a> {
+    pub(super) database: &'a Database<'a>,
+    pub(super) client: &'a Client,
+    pub(super) store: &'a Store<'a>,
+    pub(super) findings: &'a Findings,
+    pub(super) status: &'a SubscriptionStatus,
+    /// The writes that the delivery has yet to subtract from the table's room.
+    pub(super) written: &'a Mutex<Counts>,
+}
+
+/// The types that a worker has first requested together.
 #[derive(Deserialize)]
 struct Plan {
     names: Vec<String>,
@@ -37,166 +51,141 @@ struct Plan {
     since_ms: i64,
 }
 
-struct CatchUp<'a> {
-    database: &'a Database<'a>,
-    store: &'a Store<'a>,
-    reader: Reader,
-    room: Room,
-    delivered: u64,
-}
-
-/// Runs each catch-up that the status shows, until one fails.
-pub(super) async fn run(
-    database: &Database<'_>,
-    client: &Client,
-    store: &Store<'_>,
-    findings: &Findings,
-    status: &SubscriptionStatus,
-) -> Result<!> {
-    loop {
-        sleep(CHECK_INTERVAL).await;
-        if status.event_types().is_catching_up()
-            && let Some(plan) = Plan::read(database).await?
-        {
-            let delivered = Box::pin(deliver(database, client, store, findings, &plan)).await?;
-            store.end_catch_up(&plan.names).await?;
-            tracing::info!(
-                types = plan.names.len(),
-                events = delivered,
-                "a new handler has got the events that were set aside"
-            );
+impl CatchUp<'_> {
+    /// Runs each catch-up that the status shows, until one fails.
+    pub(super) async fn run(&self) -> Result<!> {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if self.status.event_types().is_catching_up()
+                && let Some(plan) = self.next_plan().await?
+            {
+                Box::pin(self.deliver(&plan)).await?;
+                match self.store.end_catch_up(&plan.names).await? {
+                    0 => tracing::info!("a new handler has got the events that were set aside"),
+                    events => {
+                        tracing::warn!(events, "a new handler has missed events that their topics no longer have")
+                    }
+                }
+            }
         }
     }
-}
 
-impl Plan {
-    async fn read(database: &Database<'_>) -> Result<Option<Self>> {
+    async fn next_plan(&self) -> Result<Option<Plan>> {
         let query = "SELECT json_build_object('names', array_agg(DISTINCT name), 'topics', array_remove(array_agg(DISTINCT topic), NULL),
                 'since_ms', coalesce(floor(1000 * extract(epoch FROM min(oldest_record_time)))::bigint, 0))
             FROM {table_types} LEFT JOIN unnest(topics) topic ON true WHERE catching_up_since IS NOT NULL
             GROUP BY catching_up_since ORDER BY catching_up_since LIMIT 1";
-        database.value(&database.sql(query)).await
+        self.database.value(&self.database.sql(query)).await
     }
 
     /// The offsets to read in each partition. They end with the log, because a restore can move events past the stored position.
-    async fn ranges(
-        &self,
-        client: &Client,
-        is_subscribed: impl Fn(&str) -> bool,
-    ) -> Result<BTreeMap<(String, i32), (i64, i64)>> {
-        let (admin, mut ranges) = (client.admin(), BTreeMap::new());
+    async fn ranges(&self, plan: &Plan) -> Result<BTreeMap<(String, i32), Range<i64>>> {
+        let (admin, is_subscribed) = (self.client.admin(), self.database.config.topic_filter());
         // A record without a timestamp has the time 0, and no search finds it.
-        let start = if self.since_ms > 0 { Offset::Timestamp(self.since_ms) } else { Offset::Earliest };
-        for topic in self.topics.iter().filter(|topic| is_subscribed(topic)) {
+        let start = if plan.since_ms > 0 { Offset::Timestamp(plan.since_ms) } else { Offset::Earliest };
+        let mut ranges = BTreeMap::new();
+        for topic in plan.topics.iter().filter(|topic| is_subscribed(topic)) {
             match admin.describe_topics(std::slice::from_ref(topic)).await {
                 Err(error) if is_unknown(&error) => continue,
                 described => described?,
             };
             let ends = admin.list_stable_offsets(topic).await?;
             for (start, end) in admin.list_offsets(topic, start).await?.iter().zip(&ends) {
-                let range = start.offset.zip(end.offset).filter(|(start, end)| start < end);
+                let range =
+                    start.offset.zip(end.offset).map(|(start, end)| start..end).filter(|range| !range.is_empty());
                 ranges.extend(range.map(|range| ((topic.clone(), end.partition), range)));
             }
         }
         Ok(ranges)
     }
-}
 
-/// Reads the plan's records in the order of their times, and returns the number of events that it has stored.
-async fn deliver(
-    database: &Database<'_>,
-    client: &Client,
-    store: &Store<'_>,
-    findings: &Findings,
-    plan: &Plan,
-) -> Result<u64> {
-    let config = database.config;
-    let ranges = plan.ranges(client, config.topic_filter()).await?;
-    let own_rows = format!(
-        "{TYPE_NAME} = ANY ({}) AND e.retry_at IS DISTINCT FROM {}",
-        text_array(&plan.names),
-        database.sql("{never}")
-    );
-    let mut catch_up = CatchUp {
-        database,
-        store,
-        reader: Reader::new(config, client),
-        room: Room::of_half(config, own_rows),
-        delivered: 0,
-    };
-    let assignments = ranges.iter().map(|((topic, partition), (start, _))| Assignment {
-        topic: topic.clone(),
-        partition: *partition,
-        start: Offset::At(*start),
-    });
-    catch_up.reader.consumer.merge_by_time();
-    catch_up.reader.consumer.assign(assignments.collect()).await?;
+    /// Reads the plan's records in the order of their times, and stores them.
+    async fn deliver(&self, plan: &Plan) -> Result<()> {
+        let (config, ranges) = (self.database.config, self.ranges(plan).await?);
+        let assignments = ranges.iter().map(|((topic, partition), range)| Assignment {
+            topic: topic.clone(),
+            partition: *partition,
+            start: Offset::At(range.start),
+        });
+        let mut reader = Reader::new(config, self.client);
+        reader.consumer.merge_by_time();
+        reader.consumer.assign(assignments.collect()).await?;
 
-    let is_chosen = |record: &ConsumedRecord| {
-        plan.names.iter().any(|name| name.as_bytes() == type_name(record))
-            && record_bytes(record) <= config.record_bytes_max
-            && !findings.is_undone(record)
-    };
-    while ranges
-        .iter()
-        .any(|((topic, partition), (_, end))| catch_up.reader.consumer.position(topic, *partition) < Some(*end))
-    {
-        let mut records = catch_up.poll().await?;
-        records.retain(is_chosen);
-        catch_up.write(&records).await?;
-    }
-    Ok(catch_up.delivered)
-}
-
-impl CatchUp<'_> {
-    async fn poll(&mut self) -> Result<Vec<ConsumedRecord>> {
-        let polled = self.reader.poll().await;
-        if self.reader.consumer.has_changed_source() {
-            return Err(SubscriptionError::Changed);
+        let (names, never) = (text_array(&plan.names), self.database.sql("{never}"));
+        let mut room =
+            Room::of_half(config, format!("{TYPE_NAME} = ANY ({names}) AND e.retry_at IS DISTINCT FROM {never}"));
+        let is_chosen = |record: &ConsumedRecord| {
+            plan.names.iter().any(|name| name.as_bytes() == type_name(record))
+                && record_bytes(record) <= config.record_bytes_max
+                && !self.findings.is_undone(record)
+        };
+        while ranges
+            .iter()
+            .any(|((topic, partition), range)| reader.consumer.position(topic, *partition) < Some(range.end))
+        {
+            let mut records = poll(&mut reader).await?;
+            records.retain(is_chosen);
+            self.write(&records, &mut reader, &mut room).await?;
         }
-        match polled {
-            // The delivery has not passed such a record either, unless a person has skipped it.
-            Err(ClientError::Records { topic, partition, offset, .. }) => {
-                let next = offset.max(self.reader.consumer.position(&topic, partition).unwrap_or(0)) + 1;
-                self.reader.consumer.seek(&topic, partition, Offset::At(next))?;
-                Ok(Vec::new())
-            }
-            polled => Ok(polled?),
-        }
+        Ok(())
     }
 
     /// Writes the records as the room allows.
-    async fn write(&mut self, mut records: &[ConsumedRecord]) -> Result<()> {
+    async fn write(&self, mut records: &[ConsumedRecord], reader: &mut Reader, room: &mut Room) -> Result<()> {
         let config = self.database.config;
         while !records.is_empty() {
-            if self.room.is_used_up() {
-                self.reader.end_turn();
-                self.room.measure(self.database).await?;
+            if room.is_used_up() {
+                reader.end_turn();
+                room.measure(self.database).await?;
             }
-            if self.room.is_used_up() {
-                self.reader.end_fetch_turn();
-                self.room.wait().await;
+            if room.is_used_up() {
+                self.status.update(|it| it.full_at = Some(Instant::now()));
+                reader.end_fetch_turn();
+                room.wait().await;
                 continue;
             }
 
-            let (chunk, rest) = records.split_at(records.len().min(self.room.events_left() as usize));
-            let bytes = chunk.iter().map(record_bytes).sum();
-            let temporary = self.reader.prepare_write(config, bytes).await?;
+            let (chunk, rest) = records.split_at(records.len().min(room.events_left() as usize));
+            let chunk_bytes = chunk.iter().map(record_bytes).sum();
+            let temporary = reader.prepare_write(config, chunk_bytes).await?;
             let mut batch = Batch::default();
             chunk.iter().for_each(|record| batch.push(record, config, None));
-            match self.store.catch_up(&batch, temporary.as_ref()).await? {
-                Some(events) => {
-                    self.room.occupy(events, if events > 0 { bytes as u64 } else { 0 });
-                    self.delivered += events;
-                    records = rest;
-                }
-                None => {
-                    self.reader.end_turn();
-                    self.reader.end_fetch_turn();
-                    sleep(BUSY_DELAY).await;
-                }
+            let (events, is_blocked) = self.store.catch_up(&batch, temporary.as_ref()).await?;
+            let bytes = chunk_bytes as u64 * events / chunk.len() as u64;
+            room.occupy(events, bytes);
+            self.note_write(events, bytes);
+
+            // A key's later events must not be stored before these, so the whole chunk is sent again.
+            if is_blocked {
+                reader.end_turn();
+                reader.end_fetch_turn();
+                sleep(BUSY_DELAY).await;
+            } else {
+                records = rest;
             }
         }
         Ok(())
+    }
+
+    fn note_write(&self, events: u64, bytes: u64) {
+        let mut written = self.written.lock();
+        written.delivered += events;
+        written.bytes += bytes;
+    }
+}
+
+async fn poll(reader: &mut Reader) -> Result<Vec<ConsumedRecord>> {
+    let polled = reader.poll().await;
+    if reader.consumer.has_changed_source() {
+        return Err(SubscriptionError::Changed);
+    }
+    match polled {
+        // The delivery has not passed such a record either, unless a person has skipped it.
+        Err(ClientError::Records { topic, partition, offset, .. }) => {
+            let next = offset.max(reader.consumer.position(&topic, partition).unwrap_or(0)) + 1;
+            reader.consumer.seek(&topic, partition, Offset::At(next))?;
+            Ok(Vec::new())
+        }
+        polled => Ok(polled?),
     }
 }

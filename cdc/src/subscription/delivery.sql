@@ -81,10 +81,9 @@ BEGIN
         array_agg(name), array_agg(name) FILTER (WHERE catching_up_since IS NOT NULL)
     INTO seqs, lowest, wanted, withheld FROM {table_types} WHERE name = ANY (types || topic_names) AND requested_at IS NOT NULL AND NOT is_given_up;
 
+    -- Most deliveries have only wanted types, and need not store the bounds of the numbers again.
     IF (types <@ wanted) IS NOT TRUE OR lowest > stored_lowest + 100 THEN
         UPDATE {table_owner} SET lowest_seq = lowest, highest_seq = pg_sequence_last_value({sequence});
-    END IF;
-    IF (types <@ wanted) IS NOT TRUE THEN
         wanted := {table_wanted}();
         PERFORM {skip} FROM {batch} WHERE e.seq IS NOT NULL AND {type_name} <> ALL (wanted);
         seqs := ARRAY(SELECT CASE WHEN ({type_name} <> ALL (wanted)) IS NOT TRUE THEN e.seq END FROM {batch});
@@ -94,23 +93,40 @@ BEGIN
 END
 $pillion$;
 
--- Stores the events of a batch that are set aside for a catch-up, under their old numbers. Returns their count, null if the
--- token has changed, or -1 without any change if a handler has a later event of one of their keys.
+-- Stores the events of a batch that are set aside for a catch-up, under their old numbers. It leaves out the keys of which a
+-- handler has a later event. Returns the numbers of stored events and of such keys, or null if the token has changed.
 CREATE OR REPLACE FUNCTION {table_catch_up}(old_token bigint, new_token bigint, {batch_parameters})
-RETURNS bigint LANGUAGE plpgsql SET lock_timeout = '200ms' {index_plans} AS $pillion$
+RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '10s' {index_plans} AS $pillion$
 DECLARE
+    added record;
+    busy_lanes bigint[] := ARRAY[]::bigint[];
     seqs bigint[];
     lowest bigint;
 BEGIN
-    PERFORM set_config('synchronous_commit', 'off', true);
     UPDATE {table_owner} SET token = new_token WHERE token = old_token;
     IF NOT FOUND THEN
         RETURN NULL;
     END IF;
-    PERFORM {table_lock}();
+    PERFORM set_config('synchronous_commit', 'off', true), {table_lock}();
+
+    -- Each key's next event now has to wait. A busy key is free only briefly after each commit, so this waits for one lock.
+    -- Each key has its own block, because a row whose lock is rolled back counts as failing.
+    SET LOCAL lock_timeout = '200ms';
+    FOR added IN SELECT e.lane, min(s.seq) AS seq FROM {batch} JOIN {table_skipped} s ON {is_awaited} GROUP BY e.lane LOOP
+        BEGIN
+            UPDATE {table} SET ready_at = NULL, earlier_from = NULL
+            WHERE seq = (SELECT seq FROM {table} WHERE lane = added.lane AND +seq > added.seq ORDER BY +seq LIMIT 1 FOR UPDATE);
+            CONTINUE WHEN NOT FOUND;
+            UPDATE {table} SET earlier_from = added.seq WHERE earlier_from > added.seq AND +lane = added.lane;
+        EXCEPTION WHEN lock_not_available THEN
+            busy_lanes := busy_lanes || added.lane;
+            SET LOCAL lock_timeout = '1ms';
+        END;
+    END LOOP;
+    SET LOCAL lock_timeout = '10s';
+
     WITH matched AS (
-        DELETE FROM {table_skipped} s USING {batch} WHERE s.fingerprint = {fingerprint} AND s.variant = {variant} AND NOT s.is_discarded
-            AND {type_name} = ANY ({catching_up})
+        DELETE FROM {table_skipped} s USING {batch} WHERE {is_awaited} AND (e.lane = ANY (busy_lanes)) IS NOT TRUE
         RETURNING e.n, s.seq, s.name
     ), counted AS (
         UPDATE {table_types} t SET skipped = t.skipped - f.events
@@ -118,16 +134,8 @@ BEGIN
     )
     SELECT array_agg(matched.seq ORDER BY n) INTO seqs FROM generate_series(1, cardinality(hashes)) n LEFT JOIN matched USING (n);
     UPDATE {table_owner} SET lowest_seq = least(lowest_seq, (SELECT min(seq) FROM unnest(seqs) seq)) RETURNING lowest_seq INTO lowest;
-
-    -- Each key's next event now has to wait. A busy key is free only briefly after each commit, so this waits for the lock.
-    UPDATE {table} SET ready_at = NULL, earlier_from = NULL WHERE seq = ANY (ARRAY(
-        SELECT later.seq FROM (SELECT lane, min(seq) AS seq FROM unnest(seqs, lanes) e (seq, lane) GROUP BY lane) added,
-            LATERAL (SELECT seq FROM {table} WHERE lane = added.lane AND +seq > added.seq ORDER BY +seq LIMIT 1 FOR UPDATE) later));
-    UPDATE {table} SET earlier_from = lowest WHERE earlier_from > lowest AND lane = ANY (lanes);
     PERFORM {table_insert}(seqs, NULL, lowest, {batch_arguments});
-    RETURN (SELECT count(seq) FROM unnest(seqs) seq);
-EXCEPTION WHEN lock_not_available THEN
-    RETURN -1;
+    RETURN ARRAY[cardinality(array_remove(seqs, NULL)), cardinality(busy_lanes)];
 END
 $pillion$;
 
@@ -136,19 +144,17 @@ CREATE OR REPLACE FUNCTION {table_tidy}() RETURNS boolean
 LANGUAGE plpgsql SET lock_timeout = '10s' {index_plans} AS $pillion$
 DECLARE
     chunk CONSTANT integer := 2000;
-    changed integer := coalesce((SELECT {table_sort}(5 * chunk, NULL) FROM {table_workers} WHERE NOT is_sorted), 0);
+    sorted CONSTANT integer := (SELECT {table_sort}(5 * chunk, NULL) FROM {table_workers} WHERE NOT is_sorted);
+    changed integer;
     event record;
     previous bigint;
 BEGIN
     PERFORM set_config('synchronous_commit', 'off', true), {table_fail_rollbacks}({table_ready_types}());
 
     -- The events that have waited for a catch-up are released.
-    FOR event IN SELECT e.seq FROM {table} e WHERE e.retry_at = {never}
-        AND {type_name} <> ALL ({catching_up}) LIMIT chunk FOR UPDATE SKIP LOCKED
-    LOOP
-        UPDATE {table} SET retry_at = NULL, ready_at = CASE WHEN ready_at IS NOT NULL THEN clock_timestamp() END WHERE seq = event.seq;
-        changed := changed + 1;
-    END LOOP;
+    UPDATE {table} SET retry_at = NULL, ready_at = CASE WHEN ready_at IS NOT NULL THEN clock_timestamp() END WHERE seq = ANY (ARRAY(
+        SELECT e.seq FROM {table} e WHERE e.retry_at = {never} AND {type_name} <> ALL ({catching_up}) LIMIT chunk FOR UPDATE SKIP LOCKED));
+    GET DIAGNOSTICS changed = ROW_COUNT;
 
     -- An event that arrived while its key was in use costs each take a search, until it is known to be first or is attached.
     FOR event IN SELECT seq, lane, earlier_from FROM {table} WHERE earlier_from IS NOT NULL ORDER BY earlier_from LIMIT chunk FOR UPDATE SKIP LOCKED LOOP
@@ -160,6 +166,6 @@ BEGIN
 
     -- A take may have skipped one of the locked rows.
     PERFORM pg_notify({channel}, '') WHERE changed > 0;
-    RETURN changed >= chunk / 2;
+    RETURN greatest(changed, sorted) >= chunk / 2;
 END
 $pillion$;

@@ -19,6 +19,10 @@
 {skip} = {table_skip}(array_agg(e.seq), array_agg({type_name}),
         array_agg({fingerprint}), array_agg({variant}), array_agg(e.topic), array_agg(e.record_time))
 
+-- Whether a catch-up is to store the record `e`, whose row among the skipped events is `s`.
+{is_awaited} = s.fingerprint = {fingerprint} AND s.variant = {variant}
+            AND NOT s.is_discarded AND {type_name} = ANY ({catching_up})
+
 {fingerprint} = {table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)
 
 {variant} = {table_variant}(e.lane, e.id, e.payload, e.record_time)

@@ -48,15 +48,13 @@ BEGIN
     -- If another transaction changes the successor first, it may have put an event before it.
     FOR attempt IN 1..100 LOOP
         SELECT seq, xmin INTO successor FROM {table} WHERE lane = OLD.lane AND +seq > OLD.seq ORDER BY +seq LIMIT 1;
-        IF NOT FOUND THEN
-            RETURN NULL;
-        END IF;
-        UPDATE {table} SET ready_at = clock_timestamp(),
-            earlier_from = CASE WHEN {table_previous}(OLD.lane, OLD.earlier_from, OLD.seq) IS NOT NULL THEN OLD.earlier_from END
-        WHERE seq = successor.seq AND xmin = successor.xmin;
         IF FOUND THEN
-            RETURN NULL;
+            UPDATE {table} SET ready_at = clock_timestamp(),
+                earlier_from = CASE WHEN {table_previous}(OLD.lane, OLD.earlier_from, OLD.seq) IS NOT NULL THEN OLD.earlier_from END
+            WHERE seq = successor.seq AND xmin = successor.xmin;
+            CONTINUE WHEN NOT FOUND;
         END IF;
+        RETURN NULL;
     END LOOP;
     RAISE 'event % cannot be updated, so it would never follow the deleted one', successor.seq;
 END
@@ -86,16 +84,12 @@ END
 $pillion$;
 
 -- Returns the first events of these types that a transaction has taken, whether it is still open or has rolled back.
-CREATE OR REPLACE FUNCTION {table_touched}(types text[]) RETURNS bigint[]
-LANGUAGE plpgsql STABLE {index_plans} AS $pillion$
-DECLARE
-    bookmarks CONSTANT timestamptz[] := NULL;
-BEGIN
-    RETURN ARRAY(SELECT e.seq FROM {queues}, LATERAL (
-            SELECT e.seq, e.lane, e.earlier_from, e.xmax NOT IN ('0', e.xmin) AS is_touched FROM {table} e
-            WHERE {is_due} ORDER BY {due_time} LIMIT 1000
-        ) e WHERE is_touched AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL);
-END
+CREATE OR REPLACE FUNCTION {table_touched}(types text[], bookmarks timestamptz[] DEFAULT NULL) RETURNS SETOF bigint
+LANGUAGE sql STABLE {index_plans} AS $pillion$
+    SELECT e.seq FROM {queues}, LATERAL (
+        SELECT e.seq, e.lane, e.earlier_from, e.xmax NOT IN ('0', e.xmin) AS is_touched FROM {table} e
+        WHERE {is_due} ORDER BY {due_time} LIMIT 1000
+    ) e WHERE is_touched AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
 $pillion$;
 
 -- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
@@ -104,7 +98,6 @@ CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS b
 LANGUAGE plpgsql SET lock_timeout = '500ms' AS $pillion$
 DECLARE
     revision CONSTANT integer := {revision};
-    last_take CONSTANT text[] := string_to_array(current_setting('pillion.taken', true), ' ');
 BEGIN
     UPDATE {table} SET error = left(reason, 2000) WHERE seq = event_seq AND error = {unreported} AND retry_at > clock_timestamp();
     IF NOT FOUND THEN
@@ -112,16 +105,11 @@ BEGIN
             retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 9), 300))
         WHERE seq = event_seq;
     END IF;
-    IF FOUND THEN
-        RETURN true;
-    ELSIF current_setting('pillion.has_taken', true) = 'on' THEN
+    IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
         RAISE 'this transaction has taken an event, and committing it would lose the event'
             USING HINT = 'Roll back first, and then record the failure.';
-    ELSIF last_take[1] = '{table}' AND event_seq = ANY (last_take[2]::bigint[]) THEN
-        RAISE WARNING 'event % will not be retried, because this connection has committed its take', event_seq
-            USING HINT = 'Turn autocommit off, and take and handle an event in one transaction.';
     END IF;
-    RETURN false;
+    RETURN FOUND;
 EXCEPTION WHEN lock_not_available THEN
     -- The rollback counts as a failure even without this report.
     RETURN true;
@@ -129,14 +117,11 @@ END
 $pillion$;
 
 -- Records a failure of each event of these types that was rolled back without a report, as when its worker has died.
-CREATE OR REPLACE FUNCTION {table_fail_rollbacks}(types text[]) RETURNS void
-LANGUAGE plpgsql {index_plans} AS $pillion$
-DECLARE
-    touched CONSTANT bigint[] := {table_touched}(types);
-BEGIN
-    PERFORM {table_fail}(seq, {unreported})
-    FROM unnest(ARRAY(SELECT seq FROM {table} WHERE seq = ANY (touched) AND {table_rolled_back}(xmax) FOR UPDATE SKIP LOCKED)) seq;
-END
+CREATE OR REPLACE FUNCTION {table_fail_rollbacks}(types text[], bookmarks timestamptz[] DEFAULT NULL) RETURNS bigint
+LANGUAGE sql {index_plans} AS $pillion$
+    SELECT count({table_fail}(seq, {unreported})) FROM unnest(ARRAY(
+        SELECT seq FROM {table} WHERE seq = ANY (ARRAY(SELECT {table_touched}(types, bookmarks))) AND {table_rolled_back}(xmax)
+        FOR UPDATE SKIP LOCKED)) seq
 $pillion$;
 
 -- Locks up to `max_events` due events that are first in their keys, and visits the queues in a random order. With a
@@ -180,13 +165,10 @@ BEGIN
                 '{table_heartbeat}'::regproc, '{table_take_types}'::regproc;
         END IF;
     END IF;
-    IF saved IS NOT NULL THEN
-        IF saved[1]::timestamptz - clock_timestamp() BETWEEN '0' AND '5 s' THEN
-            types := saved[2];
-            bookmarks := saved[3];
-        END IF;
-    END IF;
-    IF types IS NULL THEN
+    IF saved[1]::timestamptz - clock_timestamp() BETWEEN '0' AND '5 s' THEN
+        types := saved[2];
+        bookmarks := saved[3];
+    ELSIF types IS NULL THEN
         types := {table_ready_types}();
     END IF;
 
@@ -229,12 +211,12 @@ BEGIN
         IF current_setting('pillion.has_taken', true) = 'on' THEN
             contexts := contexts || current_setting('pillion.taken_context', true);
         END IF;
-        -- An assignment costs less than PERFORM. The last setting outlasts the transaction only if that commits.
+        -- An assignment costs less than PERFORM.
         contexts[1] := set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true)
-            || set_config('pillion.has_taken', 'on', true) || set_config('pillion.taken', '{table} ' || taken::text, false);
+            || set_config('pillion.has_taken', 'on', true);
     ELSIF current_setting('pillion.has_seen_rollback', true) = 'on' THEN
         -- A transaction with a handler would keep these rows locked, and could lose the record of their failure.
-        PERFORM {table_fail_rollbacks}(types);
+        PERFORM {table_fail_rollbacks}(types, bookmarks);
     ELSIF row_security_active('{table}') THEN
         IF NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = to_regclass('{table}')) THEN
             RAISE WARNING 'row-level security hides all events from role %', current_user;

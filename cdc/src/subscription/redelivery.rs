@@ -20,7 +20,7 @@ use super::offsets::list_topics;
 use super::position::Log;
 use super::redelivery_sql::{
     counting, delete_needless, delete_outdated, insertion, lock_waiting, mark_histories, mark_waiting, meets_catch_up,
-    note_handled, revive_types,
+    note_handled, revive_types, revived_types,
 };
 use super::staging::{self, Staging, TABLE};
 use super::{store, topics};
@@ -69,6 +69,8 @@ pub struct Plan {
     pub missing_ids: Vec<String>,
     /// The number of records in the range that are damaged or larger than `max.record.bytes`.
     pub unreadable: u64,
+    /// The given-up types that the redelivery takes up again.
+    pub revived_types: Vec<String>,
 }
 
 /// The chosen events of one type.
@@ -144,6 +146,8 @@ impl<'a> Redelivery<'a> {
             counting(&database, &choice.ids)
         );
         let (types, missing_ids): (_, Vec<_>) = database.bulk_value(&statements).await?;
+        let revived_types =
+            database.value(&format!("SELECT to_json(ARRAY({}))", revived_types(&database, choice))).await?;
 
         let mut expired = Vec::new();
         if choice.record.is_none() && (choice.ids.is_empty() || !missing_ids.is_empty()) {
@@ -151,7 +155,13 @@ impl<'a> Redelivery<'a> {
             let (logs, _) = delivered_logs(&database, &client, choice).await?;
             expired = expired_topics(&client.admin(), &logs, choice.since_ms).await?;
         }
-        Ok(Self { database, client, choice, ends, plan: Plan { types, expired, missing_ids, unreadable } })
+        Ok(Self {
+            database,
+            client,
+            choice,
+            ends,
+            plan: Plan { types, expired, missing_ids, unreadable, revived_types },
+        })
     }
 
     /// Adds the events. It must be called within three minutes.

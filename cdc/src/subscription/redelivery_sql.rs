@@ -10,7 +10,7 @@ use crate::postgres::quoting::{do_block, literal, text_array};
 const LISTED_TYPES_MAX: u32 = 1000;
 
 /// A query for the given-up types that a choice of ignored events names. The redelivery takes those types up again.
-fn revived_types(database: &Database<'_>, choice: &Choice) -> String {
+pub(super) fn revived_types(database: &Database<'_>, choice: &Choice) -> String {
     let names = text_array(if choice.is_ignored { &choice.types[..] } else { &[] });
     format!(
         "SELECT name FROM {} WHERE is_given_up AND requested_at IS NOT NULL AND name = ANY ({names})",
@@ -23,7 +23,7 @@ pub(super) fn revive_types(database: &Database<'_>, choice: &Choice) -> String {
     let (types, revived) = (database.name("_types"), revived_types(database, choice));
     format!(
         "UPDATE {TABLE} e SET is_newer = false WHERE is_newer AND {TYPE_NAME} IN ({revived});
-         UPDATE {types} SET is_given_up = false WHERE name IN ({revived}) AND name IN (SELECT {TYPE_NAME} FROM {TABLE} e)"
+         UPDATE {types} SET is_given_up = false WHERE name IN ({revived})"
     )
 }
 

@@ -10,18 +10,19 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::anchor::positions_at;
+use super::catch_up::CatchUp;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
 use super::position::{Log, Position};
+use super::repeats;
 use super::room::Room;
 use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{self, Positions, Store};
 use super::topics::{self, Topics};
-use super::{catch_up, repeats};
 use crate::undone::UndoneError;
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
@@ -44,6 +45,8 @@ struct Session<'a> {
     rewinds: u64,
     /// The stored positions, for the consumer group.
     offsets: Mutex<Vec<CommittedOffset>>,
+    /// The writes of catch-ups that the table's room does not reflect yet.
+    caught_up: Mutex<Counts>,
     /// The report of a deleted topic. The other topics are still delivered.
     problem: Option<String>,
     /// Ends the session between two batches.
@@ -97,13 +100,16 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
         client,
         rewinds,
         offsets: Mutex::new(delivery.positions().map(committed).collect()),
+        caught_up: Mutex::default(),
         problem: topics::deletion(&deleted, &config.name),
         topics_changed: CancellationToken::new(),
     };
+    let catch_up =
+        CatchUp { database, client: &session.client, store: &store, findings, status, written: &session.caught_up };
     let Err(error) = tokio::select! {
         ended = session.deliver(delivery) => ended,
         ended = session.watch_topics(&topics, findings) => ended,
-        ended = catch_up::run(database, &session.client, &store, findings, status) => ended,
+        ended = catch_up.run() => ended,
         never = session.copy_offsets() => match never {},
     };
     // If the tables are gone, the group is the only record of what was delivered.
@@ -189,6 +195,8 @@ impl Session<'_> {
             if self.config.senders.rewinds() != self.rewinds {
                 break;
             }
+            let caught_up = std::mem::take(&mut *self.caught_up.lock());
+            room.occupy(caught_up.delivered, caught_up.bytes);
             if room.is_used_up() {
                 delivery.rest();
                 room.measure(self.database).await?;

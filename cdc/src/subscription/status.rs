@@ -75,7 +75,7 @@ pub struct SubscriptionSnapshot {
     pub is_lag_reported: bool,
     /// The time since which offsets have waited while it could not deliver.
     pub lagging_since: Option<Instant>,
-    /// The time at which delivery last waited for room in the table.
+    /// The time at which the delivery or a catch-up last waited for room in the table.
     pub full_at: Option<Instant>,
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::Mutex;
-use tokio_postgres::types::{FromSqlOwned, Json, ToSql, Type};
+use tokio_postgres::types::{Json, ToSql, Type};
 
 use super::batch::Batch;
 use super::database::{Database, placeholders};
@@ -56,51 +56,53 @@ impl<'a> Store<'a> {
     ) -> Result<usize> {
         let positions = Json(positions);
         let arguments = [(&positions as _, Type::JSONB)].into_iter().chain(batch.columns()).collect();
-        let duplicates = self.write("_deliver", arguments, temporary, |_| true).await;
+        let duplicates = self.write("_deliver", arguments, temporary).await;
         batch.finish(duplicates).await
     }
 
-    /// Inserts those of the events that are set aside for a catch-up, and returns their number. It returns `None`, and
-    /// changes nothing, while a handler has a later event of one of their keys.
-    pub(super) async fn catch_up(&self, batch: &Batch<'_>, temporary: Option<&Database<'_>>) -> Result<Option<u64>> {
-        let count: i64 = self.write("_catch_up", batch.columns().into(), temporary, |count| *count >= 0).await?;
-        Ok(count.try_into().ok())
+    /// Inserts those of the events that are set aside for a catch-up. Returns their number, and whether it has left some
+    /// out, because a handler has a later event of their key.
+    pub(super) async fn catch_up(&self, batch: &Batch<'_>, temporary: Option<&Database<'_>>) -> Result<(u64, bool)> {
+        match self.write("_catch_up", batch.columns().into(), temporary).await?[..] {
+            [stored, busy_keys] => Ok((stored.cast_unsigned(), busy_keys > 0)),
+            _ => Err(SubscriptionError::Fatal(format!(
+                "the functions of {} have been altered",
+                self.database.config.table
+            ))),
+        }
     }
 
-    /// Ends the catch-up of these types, unless the database has lost one of its writes.
-    pub(super) async fn end_catch_up(&self, names: &[String]) -> Result<()> {
+    /// Ends the catch-up of these types, unless the database has lost one of its writes. Returns the number of their
+    /// events that it has not found.
+    pub(super) async fn end_catch_up(&self, names: &[String]) -> Result<u64> {
         let token = self.token.lock().await;
         let [owner, types] = ["_owner", "_types"].map(|suffix| self.database.name(suffix));
         let statements = format!(
             "SELECT {lock};
              WITH fence AS (SELECT FROM {owner} WHERE token = {token}),
-             ended AS (UPDATE {types} SET catching_up_since = NULL FROM fence WHERE name = ANY ({names}))
-             SELECT 'true' FROM fence",
+             ended AS (UPDATE {types} SET catching_up_since = NULL FROM fence WHERE name = ANY ({names}) RETURNING skipped)
+             SELECT (SELECT greatest(sum(skipped), 0) FROM ended) FROM fence",
             lock = schema::lock(&self.database.config.table),
             names = text_array(names),
         );
-        self.database.value::<Option<bool>>(&statements).await?.map(drop).ok_or(SubscriptionError::Fenced)
+        self.database.value::<Option<u64>>(&statements).await?.ok_or(SubscriptionError::Fenced)
     }
 
     /// Calls a function that takes the old and the new token before `arguments`, and returns null for an outdated token.
-    async fn write<T: FromSqlOwned>(
+    async fn write(
         &self,
         suffix: &str,
         arguments: Vec<(&(dyn ToSql + Sync), Type)>,
         temporary: Option<&Database<'_>>,
-        has_written: fn(&T) -> bool,
-    ) -> Result<T> {
+    ) -> Result<Vec<i64>> {
         let mut token = self.token.lock().await;
         let (old, new) = (*token, rand::random::<i64>());
         let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&old, Type::INT8), (&new, Type::INT8)];
         parameters.extend(arguments);
         let query = format!("SELECT {}({})", self.database.name(suffix), placeholders(parameters.len()));
         let row = temporary.unwrap_or(self.database).call(&query, &parameters).await?;
-        let result = row.try_get::<_, Option<T>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)?;
-        if has_written(&result) {
-            *token = new;
-        }
-        Ok(result)
+        *token = new;
+        row.try_get::<_, Option<_>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)
     }
 
     /// Replaces positions and the selection, and deletes the checkpoints that do not lead to those positions.

@@ -18,10 +18,8 @@ $pillion$;
 
 -- Returns the types whose events are stored. Null means every type, because no worker has named its types.
 CREATE OR REPLACE FUNCTION {table_wanted}() RETURNS text[]
-LANGUAGE plpgsql STABLE AS $pillion$
-BEGIN
-    RETURN (SELECT ARRAY(SELECT name FROM {table_types} WHERE requested_at IS NOT NULL AND NOT is_given_up) FROM {table_workers});
-END
+LANGUAGE sql STABLE AS $pillion$
+    SELECT ARRAY(SELECT name FROM {table_types} WHERE requested_at IS NOT NULL AND NOT is_given_up) FROM {table_workers}
 $pillion$;
 
 -- Records skipped events, and counts them in their types' rows. The empty name counts the types for which there is no room.
@@ -47,13 +45,16 @@ END
 $pillion$;
 
 -- Skips up to `max_events` waiting events whose types are unwanted or among `giving_up`, and returns their number. The
--- newest go first, so that a type's remaining events precede its skipped ones.
+-- newest go first, so that a type's remaining events precede its skipped ones. Very old events may have left their topics,
+-- so they stay until the service's other programs have had a minute to name their types.
 CREATE OR REPLACE FUNCTION {table_sort}(max_events integer, giving_up text[]) RETURNS integer
 LANGUAGE plpgsql {index_plans} AS $pillion$
 DECLARE
     locked CONSTANT text := {lock};
     wanted CONSTANT text[] := {table_wanted}();
-    leaving CONSTANT bigint[] := ARRAY(SELECT e.seq FROM {table} e WHERE {type_name} <> ALL (wanted) OR {type_name} = ANY (giving_up)
+    is_starting CONSTANT boolean := (SELECT running_since > now() - interval '1 minute' FROM {table_workers});
+    leaving CONSTANT bigint[] := ARRAY(SELECT e.seq FROM {table} e
+        WHERE {type_name} = ANY (giving_up) OR {type_name} <> ALL (wanted) AND NOT (is_starting AND e.received_at < now() - {catch_up_time})
         ORDER BY e.seq DESC LIMIT max_events FOR UPDATE SKIP LOCKED);
 BEGIN
     PERFORM {skip} FROM {table} e WHERE e.seq = ANY (leaving);
@@ -118,8 +119,8 @@ BEGIN
         SELECT format(CASE WHEN name = ANY (types)
                 THEN 'this service has ignored earlier events of the type %1$s: %2$s. To handle them, run '
                     '`pillion subscription redeliver %3$s --ignored --type %4$s`'
-                ELSE 'this worker lacks the former handler of the type %1$s, whose events hold up their keys until a worker takes them. '
-                    'To give the type up, run `pillion subscription ignore %3$s --type %4$s`, or call %5$s' END,
+                ELSE 'the service has handled the type %1$s, but this worker does not. Its events hold up their keys until a worker '
+                    'takes them. If no other program handles it, give it up: run `pillion subscription ignore %3$s --type %4$s`, or call %5$s' END,
             to_json(name), skipped, coalesce((SELECT o.name FROM {table_owner} o), 'NAME'),
             CASE WHEN name ~ '^\w[\w.:/-]*$' THEN name WHEN name ~ '^\w[\w .:/$-]*$' THEN quote_literal(name) ELSE 'TYPE' END,
             '{table_ignore}'::regproc)

@@ -149,8 +149,8 @@ codes! {
     TYPE_MISSPELLED = "type-misspelled", Warning, "an event type may be misspelled",
         "No service handles a type that differs from one of this service's types only in case, separators or one letter.",
         "Give the service a handler under the name that is sent. If it does not need these events, run `pillion subscription ignore NAME --type TYPE`.";
-    TABLE_FULL = "table-full", Warning, "its table is full, so new events of all keys wait",
-        "The table of events has been at `max.pending` or `max.table.bytes` for 15 s. Further events wait in their topics.",
+    TABLE_FULL = "table-full", Warning, "its table is full, so further events wait in the topics",
+        "The table of events has been at `max.pending` or `max.table.bytes` for 15 s, or a new handler's earlier events have filled half of it.",
         "Fix or add workers for those events, or raise the limit. `pillion subscription failing NAME` lists the failing events.";
     EVENT_HELD = "event-held", Warning, "a handler does not finish",
         "One transaction has held an event for a minute, so the later events with the same key are waiting.", "Replace its worker with the one from `pillion generate worker python`, or that of your language, which gives each handler a time limit.";

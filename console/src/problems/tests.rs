@@ -135,7 +135,7 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
 fn a_subscription_is_a_problem_unless_its_events_move() {
     let subscription = |state, rate: u64, failing: u64| {
         changes(|second| {
-            let oldest = json!({ "seq": second * rate, "topic": "t", "partition": 0, "offset": 0, "attempts": 0, "ageMs": 9_000_000, "retryInMs": 0 });
+            let oldest = json!({ "seq": second * rate, "topic": "t", "partition": 0, "offset": 0, "attempts": 0, "ageMs": 9_000_000, "sentAgeMs": 0, "retryInMs": 0 });
             let queue = json!({ "pending": 9, "failing": failing, "oldest": oldest, "failingEvents": [] });
             let queue = serde_json::from_value(queue).unwrap();
             let seen = SubscriptionSnapshot { state, queue, delivered: second * rate, ..Default::default() };
@@ -159,7 +159,7 @@ fn backlog(age: u64, period: u64, attempts: u64) -> Vec<String> {
     changes(|second| {
         let oldest = json!({
             "seq": second / period, "topic": "t", "partition": 0, "offset": 0, "attempts": attempts,
-            "ageMs": (age + second) * 1000, "retryInMs": 0,
+            "ageMs": (age + second) * 1000, "sentAgeMs": 0, "retryInMs": 0,
         });
         let queue = json!({ "pending": 9, "failing": attempts.min(1), "oldest": oldest, "failingEvents": [] });
         let queue = serde_json::from_value(queue).unwrap();
@@ -347,8 +347,7 @@ fn skipped_rows_and_a_missing_topic_are_warnings() {
 
 #[test]
 fn an_implicit_subscription_needs_no_worker() {
-    let oldest =
-        json!({ "seq": 1, "topic": "t", "partition": 0, "offset": 0, "attempts": 0, "ageMs": 0, "retryInMs": 0 });
+    let oldest = json!({ "seq": 1, "topic": "t", "partition": 0, "offset": 0, "attempts": 0, "ageMs": 0, "sentAgeMs": 0, "retryInMs": 0 });
     let queue =
         serde_json::from_value(json!({ "pending": 9, "failing": 0, "oldest": oldest, "failingEvents": [] })).unwrap();
     let seen = SubscriptionSnapshot { state: SubscriptionState::Full, queue, ..Default::default() };

@@ -321,7 +321,7 @@ async fn a_prisma_command_that_changes_nothing_leaves_the_tables_and_their_rows(
     dev.until("select from outbox where aggregateid = '1'").await?;
     dev.sql("update scheduled_events set deliver_at = now()").await?;
     dev.until("select from received_events where key = 'p'").await?;
-    dev.sql("select from received_events_take()").await?;
+    dev.sql("select from received_events_take_types(array(select type from received_events where key = '1'))").await?;
     assert_eq!(dev.received_after_timer().await?, "pt");
     assert_eq!(dev.published(3).await?, "1pt");
     dev.stop().await

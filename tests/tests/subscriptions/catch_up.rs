@@ -74,8 +74,8 @@ async fn an_event_goes_before_a_failing_later_one_but_not_beside_a_running_one()
     let scene = Scene::start().await?;
     let _running = scene.subscribe(&[])?;
     scene.request("Shipped").await?;
-    scene.produce("a1:Placed a2:Shipped").await?;
-    scene.until_received("a2").await?;
+    scene.produce("a1:Placed a2:Shipped c1:Placed c2:Shipped d1:Placed d2:Shipped").await?;
+    scene.until_received("a2 c2 d2").await?;
     let worker = scene.postgres.connect().await?;
     assert_eq!(words(&worker, "BEGIN; SELECT payload FROM received_events_take_types('{Shipped}')").await?, "a2");
 
@@ -83,11 +83,13 @@ async fn an_event_goes_before_a_failing_later_one_but_not_beside_a_running_one()
     let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'transactionid' AND query ~ '_catch_up'";
     scene.until(waiting, "1").await?;
     scene.produce("b1:Shipped").await?;
-    scene.until_received("a2 b1").await?;
+    // The other keys neither wait for that handler, nor count as failing.
+    scene.until_received("a2 c1 c2 d1 d2 b1").await?;
+    assert_eq!(scene.handle("Placed,Shipped").await?, "c1 c2 d1 d2 b1");
     worker.batch_execute("ROLLBACK; SELECT received_events_fail(2, 'no such order')").await?;
-    scene.until_received("a1 a2 b1").await?;
+    scene.until_received("a1 a2").await?;
     scene.command("retry billing --all").succeed().await?;
-    assert_eq!(scene.handle("Shipped").await?, "b1");
+    assert_eq!(scene.handle("Shipped").await?, "");
     assert_eq!(scene.handle("Placed,Shipped").await?, "a1 a2");
     Ok(())
 }
@@ -95,7 +97,7 @@ async fn an_event_goes_before_a_failing_later_one_but_not_beside_a_running_one()
 #[tokio::test(flavor = "multi_thread")]
 async fn the_handler_is_told_of_events_that_have_expired_meanwhile() -> Result<()> {
     let scene = Scene::start().await?;
-    let _running = scene.subscribe(&["topics=orders,stock"])?;
+    let running = scene.subscribe(&["topics=orders,stock"])?;
     scene.request("Placed").await?;
     scene.produce("a1:Refunded a2:Refunded").await?;
     scene.send(vec![ProducerRecord { topic: "stock".into(), ..record("b1:Refunded") }], Compression::None).await?;
@@ -105,6 +107,7 @@ async fn the_handler_is_told_of_events_that_have_expired_meanwhile() -> Result<(
     scene.request("Placed,Refunded").await?;
     scene.until_caught_up().await?;
     scene.until("SELECT payload FROM received_events ORDER BY payload", "a2 b1").await?;
+    running.log_with("has missed events").await?;
     let message = scene.request("Placed,Refunded").await?;
     assert!(message.contains("has ignored earlier events of the type \"Refunded\": 1."), "{message}");
     Ok(())

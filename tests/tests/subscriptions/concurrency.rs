@@ -40,11 +40,11 @@ const GUARDS: [(&str, &str); 12] = [
     ("companion AND \"public\".\"received_events_previous\"(e.lane, e.earlier_from, e.seq) IS NULL", "companion"),
     ("successors WHERE is_reachable", "successors"),
     ("= ANY (withheld)", "= ANY (NULL::text[])"),
-    ("SET ready_at = NULL, earlier_from = NULL WHERE seq = ANY", "SET attempts = attempts WHERE seq = ANY"),
+    ("SET ready_at = NULL, earlier_from = NULL\n", "SET attempts = attempts\n"),
     ("least(lowest_seq, (SELECT min(seq) FROM unnest(seqs) seq))", "lowest_seq"),
     ("CONTINUE WHEN NOT \"public\".\"received_events_attach\"(previous);", ""),
     (" AND xmin = successor.xmin", ""),
-    ("SET earlier_from = lowest WHERE", "SET earlier_from = earlier_from WHERE"),
+    ("SET earlier_from = added.seq WHERE", "SET earlier_from = earlier_from WHERE"),
 ];
 
 struct Run {

@@ -54,6 +54,21 @@ async fn the_first_request_ends_the_storing_of_other_types_however_many_wait() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn events_that_may_have_left_their_topics_wait_a_minute_for_the_services_other_programs() -> Result<()> {
+    let scene = Scene::start().await?;
+    let age = "UPDATE received_events SET received_at = now() - interval '8 days'";
+    scene.database.batch_execute(&format!("{}; {age}", insert("(ARRAY['Paid', 'Viewed'])[n]", 2))).await?;
+    scene.request("Placed").await?;
+    scene.request("Paid").await?;
+    scene
+        .database
+        .batch_execute("UPDATE received_events_workers SET running_since = running_since - interval '1 minute'")
+        .await?;
+    let _running = scene.subscribe(&[])?;
+    scene.until(&format!("SELECT type FROM received_events; {COUNTS}"), "Paid Viewed 1").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ids_in_place_of_types_are_counted_together_and_a_new_type_is_still_caught_up() -> Result<()> {
     let scene = Scene::start().await?;
     scene.database.batch_execute(&insert("'order-' || n", 1500)).await?;

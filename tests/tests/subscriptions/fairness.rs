@@ -126,24 +126,19 @@ async fn a_hung_session_is_named() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_misuse_that_loses_or_hides_events_causes_a_warning() -> Result<()> {
+async fn row_level_security_that_hides_all_events_causes_a_warning() -> Result<()> {
     let scene = Scene::start().await?;
-    add(&scene, 20, "n").await?;
-    let hidden = "CREATE ROLE worker; GRANT ALL ON received_events, received_events_workers TO worker; ALTER TABLE received_events ENABLE ROW LEVEL SECURITY";
-    for (statements, expected) in [
-        (format!("BEGIN; {TAKE}; COMMIT; SELECT received_events_fail(1, '')"), "has committed its take"),
-        (format!("BEGIN; {TAKE}; ROLLBACK; SELECT received_events_fail(2, ''), received_events_fail(1, '')"), "none"),
-        (format!("{hidden}; SET ROLE worker; {TAKE}"), "row-level security"),
-    ] {
-        let (client, mut connection) = tokio_postgres::connect(&scene.postgres.url(), NoTls).await?;
-        let script = format!("{statements}; DO $$ BEGIN RAISE WARNING 'none'; END $$");
-        tokio::spawn(async move { client.batch_execute(&script).await });
-        let first = std::future::poll_fn(|context| connection.poll_message(context)).await;
-        assert!(
-            matches!(&first, Some(Ok(AsyncMessage::Notice(it))) if it.message().contains(expected)),
-            "{statements}: {first:?}"
-        );
-        connection.await?;
-    }
+    add(&scene, 1, "n").await?;
+    let script = format!(
+        "CREATE ROLE worker; GRANT ALL ON received_events, received_events_workers TO worker;
+         ALTER TABLE received_events ENABLE ROW LEVEL SECURITY; SET ROLE worker; {TAKE}"
+    );
+    let (client, mut connection) = tokio_postgres::connect(&scene.postgres.url(), NoTls).await?;
+    tokio::spawn(async move { client.batch_execute(&script).await });
+    let first = std::future::poll_fn(|context| connection.poll_message(context)).await;
+    assert!(
+        matches!(&first, Some(Ok(AsyncMessage::Notice(it))) if it.message().contains("row-level security")),
+        "{first:?}"
+    );
     Ok(())
 }

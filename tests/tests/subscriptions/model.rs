@@ -221,16 +221,19 @@ impl Run {
         let result = self.write("catch_up", "0, 0", 0..=last).await?;
         let is_taken = |event: &Event| matches!(event.place, Place::Taken(_));
         let handled_of = |id: &usize| model.ids(|event| is_taken(event) && event.key == model.events[*id].key);
-        if result == "-1" {
-            ensure!(ids.iter().any(|id| !handled_of(id).is_empty()), "no key of {ids:?} is busy");
-            return Ok(());
-        }
-        ensure!(result == ids.len().to_string(), "it has stored {result} of {ids:?}");
+        let stored = words(&self.pillion, "SELECT id FROM received_events").await?;
+        let (stored, left): (Vec<_>, Vec<_>) =
+            ids.iter().partition(|id| stored.split(' ').any(|it| it == id.to_string()));
         ensure!(
-            ids.iter().all(|id| handled_of(id).iter().all(|taken| taken < id)),
-            "one of {ids:?} precedes a running event"
+            result.starts_with(&format!("{{{},", stored.len())) && result.ends_with(",0}") == left.is_empty(),
+            "it returned {result}"
         );
-        ids.into_iter().for_each(|id| self.model.events[id].place = Place::Waiting);
+        ensure!(left.iter().all(|id| !handled_of(id).is_empty()), "a key of {left:?} is not busy");
+        ensure!(
+            stored.iter().all(|id| handled_of(id).iter().all(|taken| taken < id)),
+            "one of {stored:?} precedes a running event"
+        );
+        stored.into_iter().for_each(|id: usize| self.model.events[id].place = Place::Waiting);
         Ok(())
     }
 
@@ -248,6 +251,8 @@ impl Run {
     async fn request(&mut self, names: &[&'static str]) -> Result<()> {
         if !self.model.has_named_types {
             self.commit_all().await?;
+            // Very old events would stay for another minute, which `event_types` tests.
+            self.pillion.batch_execute("UPDATE received_events SET received_at = test_now()").await?;
         }
         let messages =
             words(&self.pillion, &format!("SELECT received_events_request(ARRAY{}::text[])", list(names))).await?;

@@ -229,6 +229,9 @@ async fn a_redelivery_that_names_a_given_up_type_takes_it_up_again() -> Result<(
     let _running = scene.subscribe(&[])?;
     scene.request("Placed,Paid").await?;
     scene.run_workers("Placed", "2 minutes").await?;
+    // This also works before any event has been ignored.
+    scene.command("ignore billing --type Paid").succeed().await?;
+    scene.command("redeliver billing --ignored --type Paid --yes").succeed().await?;
     scene.produce("a1#1:Paid a2#2:Placed").await?;
     scene.until_received("a1 a2").await?;
     scene.command("ignore billing --type Paid").succeed().await?;

@@ -15,6 +15,11 @@ const UNSAFE_FILES: &[(&str, &str)] = &[
 const SLEEPING_TESTS: &[(&str, &str)] = &[
     ("tests/tests/balances/databases.rs", "replies are withheld for a while before they are lost"),
     ("tests/tests/balances/workload.rs", "random delays make the clients race each other and the timers' release"),
+    (
+        "tests/tests/subscriptions/concurrency.rs",
+        "random delays make the workers, the deliveries and the operator race",
+    ),
+    ("tests/tests/subscriptions/backlogs.rs", "a bookmark passes only the rows that are older than its margin"),
     ("cdc/src/connector/tests.rs", "its clock is paused: a minute passes at once, and nothing may happen in it"),
     ("cdc/src/connector/tests/exactly_once.rs", "its clock is paused, too"),
     ("tests/chaos/fault.rs", "how long a thing goes wrong is part of what goes wrong"),

@@ -28,7 +28,7 @@ BEGIN
                     EXECUTE format('CREATE TABLE pillion_replaced.%I AS TABLE %s',
                         left(it.relname, 48) || '_' || it.relation::oid, it.relation);
                 END IF;
-                EXECUTE format('DROP FUNCTION IF EXISTS %1$I.%2$I(integer), %1$I.%3$I(text[], integer); DROP TABLE %4$s',
+                EXECUTE format('DROP FUNCTION IF EXISTS %1$I.%2$I(integer), %1$I.%3$I; DROP TABLE %4$s',
                     it.nspname, it.relname || '_take', it.relname || '_take_types', it.relation);
             END LOOP;
             RETURN;
@@ -119,8 +119,8 @@ BEGIN
                 IF to_regprocedure(format('%I.%I(integer)', source, it.relname || '_take')) IS NOT NULL THEN
                     EXECUTE format('ALTER FUNCTION %I.%I(integer) SET SCHEMA %I', source, it.relname || '_take', target);
                 END IF;
-                IF to_regprocedure(format('%I.%I(text[], integer)', source, it.relname || '_take_types')) IS NOT NULL THEN
-                    EXECUTE format('ALTER FUNCTION %I.%I(text[], integer) SET SCHEMA %I', source, it.relname || '_take_types', target);
+                IF to_regproc(format('%I.%I', source, it.relname || '_take_types')) IS NOT NULL THEN
+                    EXECUTE format('ALTER FUNCTION %I.%I SET SCHEMA %I', source, it.relname || '_take_types', target);
                 END IF;
             END LOOP;
             RETURN;
@@ -147,7 +147,9 @@ BEGIN
                 WHEN s.atttypid = 'bytea'::regtype THEN 'convert_from(%I, ''UTF8'')::%s'
                 ELSE '%I::text::%s' END, attname, format_type(t.atttypid, -1)), ', '), source)
         FROM pg_attribute s JOIN pg_attribute t USING (attname)
-        WHERE s.attrelid = source AND t.attrelid = target AND t.attnum > 0 AND NOT t.attisdropped AND t.attidentity = '');
+        WHERE s.attrelid = source AND t.attrelid = target AND t.attnum > 0 AND NOT t.attisdropped AND t.attidentity = ''
+            -- The rows get new numbers, to which this column's default applies.
+            AND attname <> 'earlier_from');
     EXECUTE format('SELECT EXISTS (SELECT FROM %s kept, jsonb_object_keys(jsonb_strip_nulls(to_jsonb(kept.*))) pillion_dev_key
         WHERE pillion_dev_key NOT IN (SELECT attname FROM pg_attribute WHERE attrelid = $1))', source) INTO loses_values USING target;
     IF loses_values THEN

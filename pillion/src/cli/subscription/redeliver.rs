@@ -89,6 +89,7 @@ impl Redeliver {
         let redelivery = Redelivery::prepare(&config, &choice).await?;
         let mut document = json!(redelivery.plan);
         let found: u64 = redelivery.plan.types.iter().map(|counts| counts.events).sum();
+        let changes_nothing = found == 0 && redelivery.plan.revived_types.is_empty();
         let is_waiting = redelivery.plan.types.iter().any(|counts| counts.waiting > 0);
         let missing_ids = redelivery.plan.missing_ids.len();
         let is_asking = !self.yes && !self.dry_run && io::stdin().is_terminal();
@@ -101,10 +102,10 @@ impl Redeliver {
         warn_of_missing_handlers(&redelivery.plan, &types)?;
 
         let outcome = async {
-            if self.dry_run || found == 0 && is_waiting {
+            if self.dry_run || changes_nothing && is_waiting {
                 return Ok(Redelivered::default());
             }
-            if found == 0 {
+            if changes_nothing {
                 bail!("no event can be redelivered, so nothing was changed");
             }
             confirm(self.yes)?;
@@ -198,6 +199,9 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
         if count > 0 {
             writeln!(out, "{note}: {}.", counted(count, "event"))?;
         }
+    }
+    if !plan.revived_types.is_empty() {
+        writeln!(out, "The service will stop ignoring these types: {}.", escaped(&plan.revived_types.join(", ")))?;
     }
     if !plan.missing_ids.is_empty() {
         writeln!(out, "These ids were not found among the chosen events: {}.", escaped(&plan.missing_ids.join(", ")))?;

@@ -256,7 +256,9 @@ async fn removing_an_undone_event_waits_for_its_keys_handler_and_does_not_read_t
         INSERT INTO pillion.received_events (type, payload, lane, topic, partition, record_offset, earlier_from)
         SELECT 'Imported', repeat('x', 3000), n, topic, 0, n, NULL FROM pillion.received_events, generate_series(1, 5000) n";
     payments.batch_execute(backlog).await?;
-    let running = project.undo_deploy(running, "").await?;
+    // The recovery would wait for an open transaction, so the subscription is paused until the handler has begun.
+    let running = project.undo_deploy(running, "UPDATE pillion.received_events_owner SET name = 'paused'").await?;
+    project.recover_as_advised(&running, "").await?;
     let worker = project.payments().await?;
     worker.batch_execute("BEGIN; SELECT pillion.received_events_take_types('{Placed}')").await?;
     let payload_reads =
@@ -264,7 +266,7 @@ async fn removing_an_undone_event_waits_for_its_keys_handler_and_does_not_read_t
     payments.batch_execute("SELECT pg_stat_force_next_flush()").await?;
     let before: i64 = payments.query_one(payload_reads, &[]).await?.get(0);
 
-    project.recover_as_advised(&running, "").await?;
+    payments.batch_execute("UPDATE pillion.received_events_owner SET name = 'payments'").await?;
     until(
         &payments,
         "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'transactionid' AND query ~ '^WITH lost'",
