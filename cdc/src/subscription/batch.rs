@@ -122,6 +122,10 @@ impl<'a> Batch<'a> {
         self.spans.extend(span.map(|span| (self.hashes.len() as i64, span)));
     }
 
+    pub(super) fn has_events(&self) -> bool {
+        !self.hashes.is_empty()
+    }
+
     /// The arrays in the order of the function's parameters.
     pub(super) fn columns(&self) -> [(&(dyn ToSql + Sync), Type); 13] {
         [

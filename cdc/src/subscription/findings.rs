@@ -96,6 +96,8 @@ impl Findings {
         let applied: BTreeSet<String> = database.value(&query).await?;
         for entry in entries.into_iter().filter(|entry| !applied.contains(&entry.id)) {
             let _turn = TURN.acquire().await;
+            // A connection never shrinks its buffers, and these statements are larger than a delivery's.
+            let database = &Database::connect(database.config).await?;
             match &entry.finding {
                 Finding::Records(records) => {
                     if let Some(log) = log_of(records, logs) {

@@ -45,6 +45,10 @@ pub(super) async fn remove(
             let counts = database.call(&statement(database, now_ms() - listed_ms, locked), &batch.columns()).await?;
             let count = |index| counts.try_get::<_, i64>(index).map_err(ControlError::from);
             (removed, busy) = (removed + count(0)?, busy + count(1)?);
+            // A partition is delivered in order, so the remaining records have not been delivered either.
+            if batch.has_events() && count(2)? == 0 {
+                break;
+            }
         }
         if removed > 0 {
             let message = "waiting events were removed, because their sender has lost them";
@@ -57,7 +61,8 @@ pub(super) async fn remove(
     Err(SubscriptionError::Unavailable("a handler is working on an event that its sender has lost".to_owned()))
 }
 
-/// The statement for one batch of undone records. It returns the numbers of removed rows, and of rows that a handler has.
+/// The statement for one batch of undone records. It returns the numbers of removed rows, of rows that a handler has, and
+/// of keys with a record that may have been delivered.
 ///
 /// The lock keeps rows from being skipped, but a statement's snapshot precedes it. So a row that is in the snapshot and was
 /// not deleted counts as busy, and the next attempt sees what became of it.
@@ -98,6 +103,6 @@ fn statement(database: &Database<'_>, age_ms: i64, locked: Locked) -> String {
             FROM lost c WHERE c.was_handled OR c.stored_at IS NOT NULL AND c.hash NOT IN (SELECT hash FROM waiting)
                 AND NOT EXISTS (SELECT FROM {{table_skipped}} s WHERE {is_skipped} OFFSET 0)
             ON CONFLICT DO NOTHING)
-         SELECT count(*), (SELECT count(*) FROM unwanted) - count(*), pg_notify({{channel}}, '')::text FROM removed"
+         SELECT count(*), (SELECT count(*) FROM unwanted) - count(*), (SELECT count(*) FROM keys), pg_notify({{channel}}, '')::text FROM removed"
     ))
 }

@@ -33,7 +33,7 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
     deliver(&client, "billing", "In box").await?;
     let table = Received::new("billing.In box".parse()?);
     let transaction = client.transaction().await?;
-    let event = table.take(&transaction, 1).await?.remove(0);
+    let event = table.take_types(&transaction, &["Placed"], 1).await?.remove(0);
     assert!(table.fail(transaction.client(), &event, "too early").await.is_err());
     drop(transaction);
     assert!(table.fail(&client, &event, "it's \0").await?);
@@ -41,7 +41,7 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
     let retry = "UPDATE billing.\"In box\" SET retry_at = NULL WHERE retry_at > received_at RETURNING error";
     assert_eq!(client.query_one(retry, &[]).await?.get::<_, &str>(0), "it's \\0");
     let transaction = client.transaction().await?;
-    let again = table.take(&transaction, 1).await?.remove(0);
+    let again = table.take_types(&transaction, &["Placed"], 1).await?.remove(0);
     assert_eq!((again.seq, again.attempts), (event.seq, 1));
     Ok(())
 }

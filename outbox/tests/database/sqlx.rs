@@ -115,7 +115,7 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
     deliver(&client, "billing", "In box").await?;
     let table = Received::new("billing.In box".parse()?);
     let mut transaction = connection.begin().await?;
-    let event = table.take(&mut transaction, 1).await?.remove(0);
+    let event = table.take_types(&mut transaction, &["Placed"], 1).await?.remove(0);
     assert!(table.fail(&mut transaction, &event, "too early").await.is_err());
     drop(transaction);
     assert!(table.fail(&mut connection, &event, "it's \0").await?);
@@ -123,7 +123,7 @@ async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
     let retry = "UPDATE billing.\"In box\" SET retry_at = NULL WHERE retry_at > received_at RETURNING error";
     assert_eq!(client.query_one(retry, &[]).await?.get::<_, &str>(0), "it's \\0");
     let mut transaction = connection.begin().await?;
-    let again = table.take(&mut transaction, 1).await?.remove(0);
+    let again = table.take_types(&mut transaction, &["Placed"], 1).await?.remove(0);
     assert_eq!((again.seq, again.attempts), (event.seq, 1));
     Ok(())
 }

@@ -71,7 +71,7 @@ async fn each_key_is_handled_completely_and_in_order_under_every_kind_of_interfe
 #[tokio::test(flavor = "multi_thread")]
 async fn the_oracle_notices_the_removal_of_each_guard() -> Result<()> {
     'guards: for guard in GUARDS {
-        for round in 0..12 {
+        for round in 0..20 {
             if let Err(error) = Run::start(Some(guard)).await?.play().await {
                 ensure!(error.to_string().starts_with("oracle: "), "{guard:?}: {error:#}");
                 println!("{guard:?}, round {round}: {error}");
@@ -216,7 +216,7 @@ impl Run {
         loop {
             database.batch_execute("SELECT received_events_tidy()").await?;
             database.batch_execute(end_backoffs).await?;
-            for _ in 0..3 {
+            for _ in 0..rand::random_range(1..40) {
                 let seqs = words(&database, violations).await?;
                 ensure!(seqs.is_empty(), "oracle: the events {seqs} are stranded, or are ready before their turn");
                 pause(10).await;

@@ -210,10 +210,10 @@ async fn aborts_hanging_handlers(service: &Service) -> Result<()> {
     scene.database.batch_execute(no_retries).await?;
     let mut worker = service.start(&pooler, &["TIME_LIMIT=2"])?;
     let outcome = async {
-        scene.until(REPLIES, "90").await?;
         let failures =
             "SELECT payload, attempts FROM received_events WHERE error LIKE '%time limit of 2%' ORDER BY seq";
-        ensure!(words(&scene.database, &format!("{failures}; {SLEEPING}")).await? == "10 1 80 1 0");
+        scene.until(&format!("{failures}; {REPLIES}"), "10 1 80 1 90").await?;
+        ensure!(words(&scene.database, SLEEPING).await? == "0");
 
         service.release()?;
         worker.log_with("released").await?;

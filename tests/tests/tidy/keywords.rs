@@ -19,7 +19,6 @@ const SLEEPING_TESTS: &[(&str, &str)] = &[
         "tests/tests/subscriptions/concurrency.rs",
         "random delays make the workers, the deliveries and the operator race",
     ),
-    ("tests/tests/subscriptions/backlogs.rs", "a bookmark passes only the rows that are older than its margin"),
     ("cdc/src/connector/tests.rs", "its clock is paused: a minute passes at once, and nothing may happen in it"),
     ("cdc/src/connector/tests/exactly_once.rs", "its clock is paused, too"),
     ("tests/chaos/fault.rs", "how long a thing goes wrong is part of what goes wrong"),
