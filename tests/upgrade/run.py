@@ -44,7 +44,12 @@ cluster.session.timeout.ms = 10000
 replica.lag.time.max.ms = 10000
 """
 # The changelog has a step for each.
-CHANGED_SETTINGS = {"message.prefix", "connector.billing.postgres.url", "subscription.billing.postgres.url"}
+CHANGED_SETTINGS = {
+    "message.prefix",
+    "connector.billing.postgres.url",
+    "subscription.billing.postgres.url",
+    "subscription.billing.max.pending",
+}
 BAD_ROW = """
 INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('order line', 'bad', 'Added', '{"number": 1}')
 """

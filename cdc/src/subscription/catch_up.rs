@@ -19,6 +19,7 @@ use super::database::Database;
 use super::delivery::Counts;
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
+use super::maintenance::SETTLING_TIME;
 use super::reader::Reader;
 use super::room::Room;
 use super::schema::TYPE_NAME;
@@ -28,6 +29,10 @@ use crate::postgres::quoting::text_array;
 use crate::readback::is_unknown;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A republished record has the time at which its row was inserted, which is earlier than its transaction's commit.
+const TIME_MARGIN_MS: i64 = 86_400_000;
+/// Another producer may send duplicates all the time.
+const REPUBLISHING_TIME_MAX: Duration = Duration::from_mins(15);
 /// The delay after a write that a handler has blocked. The delivery writes meanwhile.
 const BUSY_DELAY: Duration = Duration::from_millis(100);
 
@@ -49,6 +54,26 @@ struct Plan {
     topics: Vec<String>,
     /// The timestamp of the oldest record that was set aside.
     since_ms: i64,
+}
+
+/// The wait for missing events. After a restore of the broker, the connectors publish them again, and the delivery counts
+/// them as duplicates.
+struct Settling {
+    publishing_since: Instant,
+    quiet_since: Instant,
+    duplicates: u64,
+}
+
+impl Settling {
+    fn has_ended(&mut self, now: Instant, duplicates: u64, are_publishing: bool) -> bool {
+        if !are_publishing {
+            self.publishing_since = now;
+        }
+        if std::mem::replace(&mut self.duplicates, duplicates) != duplicates || !are_publishing {
+            self.quiet_since = now;
+        }
+        now - self.quiet_since >= SETTLING_TIME || now - self.publishing_since >= REPUBLISHING_TIME_MAX
+    }
 }
 
 impl CatchUp<'_> {
@@ -82,7 +107,11 @@ impl CatchUp<'_> {
     async fn ranges(&self, plan: &Plan) -> Result<BTreeMap<(String, i32), Range<i64>>> {
         let (admin, is_subscribed) = (self.client.admin(), self.database.config.topic_filter());
         // A record without a timestamp has the time 0, and no search finds it.
-        let start = if plan.since_ms > 0 { Offset::Timestamp(plan.since_ms) } else { Offset::Earliest };
+        let start = if plan.since_ms > TIME_MARGIN_MS {
+            Offset::Timestamp(plan.since_ms - TIME_MARGIN_MS)
+        } else {
+            Offset::Earliest
+        };
         let mut ranges = BTreeMap::new();
         for topic in plan.topics.iter().filter(|topic| is_subscribed(topic)) {
             match admin.describe_topics(std::slice::from_ref(topic)).await {
@@ -91,15 +120,15 @@ impl CatchUp<'_> {
             };
             let ends = admin.list_stable_offsets(topic).await?;
             for (start, end) in admin.list_offsets(topic, start).await?.iter().zip(&ends) {
-                let range =
-                    start.offset.zip(end.offset).map(|(start, end)| start..end).filter(|range| !range.is_empty());
+                let range = end.offset.map(|end| start.offset.unwrap_or(end).min(end)..end);
                 ranges.extend(range.map(|range| ((topic.clone(), end.partition), range)));
             }
         }
         Ok(ranges)
     }
 
-    /// Reads the plan's records in the order of their times, and stores them.
+    /// Reads the plan's records in the order of their times, and stores them. If events are missing at the end of the logs,
+    /// it keeps reading until nothing has been published again for a while.
     async fn deliver(&self, plan: &Plan) -> Result<()> {
         let (config, ranges) = (self.database.config, self.ranges(plan).await?);
         let assignments = ranges.iter().map(|((topic, partition), range)| Assignment {
@@ -119,15 +148,36 @@ impl CatchUp<'_> {
                 && record_bytes(record) <= config.record_bytes_max
                 && !self.findings.is_undone(record)
         };
-        while ranges
-            .iter()
-            .any(|((topic, partition), range)| reader.consumer.position(topic, *partition) < Some(range.end))
-        {
+        let is_unread = |reader: &Reader| {
+            ranges
+                .iter()
+                .any(|((topic, partition), range)| reader.consumer.position(topic, *partition) < Some(range.end))
+        };
+        let (mut settling, mut next_check) = (None, Instant::now());
+        loop {
             let mut records = poll(&mut reader).await?;
             records.retain(is_chosen);
             self.write(&records, &mut reader, &mut room).await?;
+            if is_unread(&reader) || Instant::now() < next_check {
+                continue;
+            }
+            let (now, duplicates) = (Instant::now(), self.status.update(|it| it.duplicates));
+            let settling = settling.get_or_insert(Settling { publishing_since: now, quiet_since: now, duplicates });
+            if settling.has_ended(now, duplicates, config.senders.are_publishing())
+                || self.missing_events(plan).await? == 0
+            {
+                return Ok(());
+            }
+            next_check = Instant::now() + CHECK_INTERVAL;
         }
-        Ok(())
+    }
+
+    async fn missing_events(&self, plan: &Plan) -> Result<u64> {
+        let (types, names) = (self.database.name("_types"), text_array(&plan.names));
+        let query = format!(
+            "SELECT greatest(sum(skipped), 0) FROM {types} WHERE name = ANY ({names}) AND catching_up_since IS NOT NULL"
+        );
+        self.database.value(&query).await
     }
 
     /// Writes the records as the room allows.
@@ -187,5 +237,28 @@ async fn poll(reader: &mut Reader) -> Result<Vec<ConsumedRecord>> {
             Ok(Vec::new())
         }
         polled => Ok(polled?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The second at which the wait ends. `seen` gives each second's duplicates, and whether the connectors are publishing.
+    fn end(seen: fn(u64) -> (u64, bool)) -> Option<u64> {
+        let start = Instant::now();
+        let mut settling = Settling { publishing_since: start, quiet_since: start, duplicates: 0 };
+        (0..3600).find(|second| {
+            let (duplicates, are_publishing) = seen(*second);
+            settling.has_ended(start + Duration::from_secs(*second), duplicates, are_publishing)
+        })
+    }
+
+    #[test]
+    fn the_wait_outlasts_a_recovery_and_its_duplicates_but_not_endless_ones() {
+        assert_eq!(end(|_| (0, true)), Some(30));
+        assert_eq!(end(|second| (0, second > 1000)), Some(1030));
+        assert_eq!(end(|second| (second.min(100), true)), Some(130));
+        assert_eq!(end(|second| (second, true)), Some(900));
     }
 }

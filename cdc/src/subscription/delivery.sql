@@ -145,11 +145,12 @@ LANGUAGE plpgsql SET lock_timeout = '10s' {index_plans} AS $pillion$
 DECLARE
     chunk CONSTANT integer := 2000;
     sorted CONSTANT integer := (SELECT {table_sort}(5 * chunk, NULL) FROM {table_workers} WHERE NOT is_sorted);
+    failed CONSTANT bigint := {table_fail_rollbacks}({table_ready_types}());
     changed integer;
     event record;
     previous bigint;
 BEGIN
-    PERFORM set_config('synchronous_commit', 'off', true), {table_fail_rollbacks}({table_ready_types}());
+    PERFORM set_config('synchronous_commit', 'off', true);
 
     -- The events that have waited for a catch-up are released.
     UPDATE {table} SET retry_at = NULL, ready_at = CASE WHEN ready_at IS NOT NULL THEN clock_timestamp() END WHERE seq = ANY (ARRAY(
@@ -166,6 +167,6 @@ BEGIN
 
     -- A take may have skipped one of the locked rows.
     PERFORM pg_notify({channel}, '') WHERE changed > 0;
-    RETURN greatest(changed, sorted) >= chunk / 2;
+    RETURN greatest(changed, sorted, failed) >= chunk / 4;
 END
 $pillion$;

@@ -36,6 +36,9 @@
                 AND {due_time} BETWEEN coalesce(bookmarks[queue + 1], '-infinity')
                     AND CASE queue % 3 WHEN 0 THEN 'infinity' ELSE statement_timestamp() END
 
+-- Whether no transaction has taken a row `e`. A new version of a row keeps the lock of its writer.
+{is_free} = (e.xmax = '0' OR {table_fate}(e.xmax) IS NOT DISTINCT FROM 'committed')
+
 {due_time} = coalesce(e.retry_at, e.ready_at)
 
 -- An index entry has a limited size, and a requested type has at most 255 bytes.

@@ -21,7 +21,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(20);
 /// Commands take a subscription for stopped if it has not written `seen_at` for a minute.
 const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(20);
 /// The time after an interruption in which a rebuilt topic appears and its oldest events arrive.
-const SETTLING_TIME: Duration = Duration::from_secs(30);
+pub(super) const SETTLING_TIME: Duration = Duration::from_secs(30);
 const PRUNED_ROWS_MAX: u64 = 5000;
 
 pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> ! {

@@ -11,16 +11,16 @@ BEGIN
 END
 $pillion$;
 
--- Whether the last transaction that deleted or locked a row has rolled back. A setting tells a take that its scan has met one.
-CREATE OR REPLACE FUNCTION {table_rolled_back}(locker xid) RETURNS boolean
+-- Returns the status of the last transaction that has deleted or locked a row, or null if that is unknown. A setting tells
+-- a take that its scan has met a rollback.
+CREATE OR REPLACE FUNCTION {table_fate}(locker xid) RETURNS text
 LANGUAGE plpgsql STRICT AS $pillion$
 DECLARE
     -- The transaction's id lacks its epoch.
     newest CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint - 1;
-    full_id CONSTANT bigint := newest - ((newest - locker::text::bigint) & 4294967295);
+    status CONSTANT text := pg_xact_status(greatest(newest - ((newest - locker::text::bigint) & 4294967295), 0)::text::xid8);
 BEGIN
-    RETURN CASE WHEN pg_xact_status(greatest(full_id, 0)::text::xid8) = 'aborted'
-        THEN set_config('pillion.has_seen_rollback', 'on', true)::boolean ELSE false END;
+    RETURN CASE status WHEN 'aborted' THEN set_config('pillion.seen_fate', status, true) ELSE status END;
 END
 $pillion$;
 
@@ -31,7 +31,7 @@ CREATE OR REPLACE FUNCTION {table_attach}(event_seq bigint) RETURNS boolean
 LANGUAGE plpgsql STRICT AS $pillion$
 BEGIN
     UPDATE {table} SET attempts = attempts WHERE seq = (
-        SELECT seq FROM {table} WHERE seq = event_seq AND (ready_at IS NULL OR NOT {table_rolled_back}(xmax)) FOR UPDATE SKIP LOCKED);
+        SELECT seq FROM {table} WHERE seq = event_seq AND (ready_at IS NULL OR {table_fate}(xmax) IS DISTINCT FROM 'aborted') FOR UPDATE SKIP LOCKED);
     RETURN FOUND;
 END
 $pillion$;
@@ -87,7 +87,7 @@ $pillion$;
 CREATE OR REPLACE FUNCTION {table_touched}(types text[], bookmarks timestamptz[] DEFAULT NULL) RETURNS SETOF bigint
 LANGUAGE sql STABLE {index_plans} AS $pillion$
     SELECT e.seq FROM {queues}, LATERAL (
-        SELECT e.seq, e.lane, e.earlier_from, e.xmax NOT IN ('0', e.xmin) AS is_touched FROM {table} e
+        SELECT e.seq, e.lane, e.earlier_from, NOT {is_free} AS is_touched FROM {table} e
         WHERE {is_due} ORDER BY {due_time} LIMIT 1000
     ) e WHERE is_touched AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
 $pillion$;
@@ -120,7 +120,7 @@ $pillion$;
 CREATE OR REPLACE FUNCTION {table_fail_rollbacks}(types text[], bookmarks timestamptz[] DEFAULT NULL) RETURNS bigint
 LANGUAGE sql {index_plans} AS $pillion$
     SELECT count({table_fail}(seq, {unreported})) FROM unnest(ARRAY(
-        SELECT seq FROM {table} WHERE seq = ANY (ARRAY(SELECT {table_touched}(types, bookmarks))) AND {table_rolled_back}(xmax)
+        SELECT seq FROM {table} WHERE seq = ANY (ARRAY(SELECT {table_touched}(types, bookmarks))) AND {table_fate}(xmax) = 'aborted'
         FOR UPDATE SKIP LOCKED)) seq
 $pillion$;
 
@@ -132,7 +132,7 @@ BEGIN
     RETURN ARRAY(SELECT e.seq FROM (SELECT * FROM {queues} WHERE companion IS NULL OR queue % 3 = 0 ORDER BY random()) shuffled, LATERAL (
             SELECT e.seq FROM {table} e
             WHERE {is_due} AND e.seq IS DISTINCT FROM companion AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
-                AND {table_rolled_back}(nullif(e.xmax, '0')) IS NOT TRUE
+                AND {table_fate}(nullif(e.xmax, '0')) IS DISTINCT FROM 'aborted'
             ORDER BY {due_time} FOR UPDATE SKIP LOCKED
         ) e LIMIT max_events);
 END
@@ -178,14 +178,14 @@ BEGIN
     END IF;
 
     -- After a long scan, the bookmarks move to the first free events. An event can commit before its bookmark, so they
-    -- expire after a millisecond for each page that they save.
+    -- expire after a millisecond for each page that they save. JSON's times do not depend on the session's DateStyle.
     pages := {pages_read} - pages;
     IF pages > 40 + 12 * cardinality(types) + 4 * cardinality(taken) THEN
         PERFORM set_config(setting, ARRAY[
-            CASE WHEN bookmarks IS NULL THEN (clock_timestamp() + least(pages, 5000) * interval '1 ms')::text ELSE saved[1] END,
+            CASE WHEN bookmarks IS NULL THEN to_json(clock_timestamp() + least(pages, 5000) * interval '1 ms') #>> '{}' ELSE saved[1] END,
             types::text,
-            array_agg(least(clock_timestamp() - interval '200 ms', (
-                SELECT {due_time} FROM {table} e WHERE {is_due} AND e.xmax IN ('0', e.xmin) ORDER BY 1 LIMIT 1)) ORDER BY queue)::text]::text, false)
+            array_agg(to_json(least(clock_timestamp() - interval '200 ms', (
+                SELECT {due_time} FROM {table} e WHERE {is_due} AND {is_free} ORDER BY 1 LIMIT 1))) #>> '{}' ORDER BY queue)::text]::text, false)
         FROM {queues};
     END IF;
 
@@ -214,7 +214,7 @@ BEGIN
         -- An assignment costs less than PERFORM.
         contexts[1] := set_config('pillion.taken_context', CASE WHEN contexts[1] = ALL (contexts) THEN contexts[1] ELSE '' END, true)
             || set_config('pillion.has_taken', 'on', true);
-    ELSIF current_setting('pillion.has_seen_rollback', true) = 'on' THEN
+    ELSIF current_setting('pillion.seen_fate', true) = 'aborted' THEN
         -- A transaction with a handler would keep these rows locked, and could lose the record of their failure.
         PERFORM {table_fail_rollbacks}(types, bookmarks);
     ELSIF row_security_active('{table}') THEN

@@ -9,9 +9,11 @@ use crate::postgres::quoting::{do_block, literal, text_array};
 /// The most types that a plan counts separately.
 const LISTED_TYPES_MAX: u32 = 1000;
 
-/// A query for the given-up types that a choice of ignored events names. The redelivery takes those types up again.
+/// A query for the given-up types of which a choice has all ignored events. The redelivery takes those types up again.
 pub(super) fn revived_types(database: &Database<'_>, choice: &Choice) -> String {
-    let names = text_array(if choice.is_ignored { &choice.types[..] } else { &[] });
+    let Choice { ids, keys, topics, since_ms, until_ms, .. } = choice;
+    let is_narrowed = [ids, keys, topics].iter().any(|list| !list.is_empty()) || since_ms.or(*until_ms).is_some();
+    let names = text_array(if choice.is_ignored && !is_narrowed { &choice.types[..] } else { &[] });
     format!(
         "SELECT name FROM {} WHERE is_given_up AND requested_at IS NOT NULL AND name = ANY ({names})",
         database.name("_types")

@@ -46,7 +46,7 @@ pub(super) async fn remove(
             let count = |index| counts.try_get::<_, i64>(index).map_err(ControlError::from);
             (removed, busy) = (removed + count(0)?, busy + count(1)?);
             // A partition is delivered in order, so the remaining records have not been delivered either.
-            if batch.has_events() && count(2)? == 0 {
+            if locked == Locked::Skip && batch.has_events() && count(2)? == 0 {
                 break;
             }
         }

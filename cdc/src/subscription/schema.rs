@@ -34,7 +34,7 @@ pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 /// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
 pub(super) const ADDED_FUNCTIONS: [&str; 24] = [
     "_previous",
-    "_rolled_back",
+    "_fate",
     "_attach",
     "_promote",
     "_ready_types",

@@ -54,7 +54,8 @@ DECLARE
     wanted CONSTANT text[] := {table_wanted}();
     is_starting CONSTANT boolean := (SELECT running_since > now() - interval '1 minute' FROM {table_workers});
     leaving CONSTANT bigint[] := ARRAY(SELECT e.seq FROM {table} e
-        WHERE {type_name} = ANY (giving_up) OR {type_name} <> ALL (wanted) AND NOT (is_starting AND e.received_at < now() - {catch_up_time})
+        WHERE {type_name} = ANY (giving_up) OR {type_name} <> ALL (wanted)
+            AND NOT (is_starting AND least(e.record_time, e.received_at) < now() - {catch_up_time})
         ORDER BY e.seq DESC LIMIT max_events FOR UPDATE SKIP LOCKED);
 BEGIN
     PERFORM {skip} FROM {table} e WHERE e.seq = ANY (leaving);

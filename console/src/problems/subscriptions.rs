@@ -74,7 +74,7 @@ pub(super) fn check(
     let subject = Subject::named("subscription", &config.name);
     let mut problems = problems(&subject, &seen, blocker, !config.is_implicit, waiting);
     if let Some(queue) = seen.queue.as_ref().filter(|_| !config.is_implicit) {
-        problems.extend(table_full(&subject, queue, watched.permits(Role::Administrator)));
+        problems.extend(table_full(&subject, queue, &seen, watched.permits(Role::Administrator)));
     }
     if seen.state == SubscriptionState::Delivering && config.pattern.is_some() && status.selects_no_topic() {
         problems.extend(unmatched(&subject, &published_topics(watched), config.topic_filter(), watched.stuck_time()));
@@ -83,10 +83,12 @@ pub(super) fn check(
 }
 
 /// Keys and types are users' data, so only some viewers see them.
-pub(super) fn table_full(subject: &Subject, queue: &Queue, shows_keys: bool) -> Option<Problem> {
+fn table_full(subject: &Subject, queue: &Queue, seen: &SubscriptionSnapshot, shows_keys: bool) -> Option<Problem> {
     let filling = queue.filling.as_ref()?;
     let keys = if shows_keys { format!("; {filling}") } else { String::new() };
-    Some(codes::TABLE_FULL.of(subject, format!("it has {} events{keys}", queue.pending)).after(FULL_TIME, 0))
+    let is_catching_up = seen.types.all.iter().any(|event_type| event_type.is_catching_up);
+    let share = if is_catching_up { ", and a new handler's earlier events may fill only half of it" } else { "" };
+    Some(codes::TABLE_FULL.of(subject, format!("it has {} events{share}{keys}", queue.pending)).after(FULL_TIME, 0))
 }
 
 fn published_topics(watched: &Watched) -> Vec<String> {

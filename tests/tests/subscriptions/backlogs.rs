@@ -70,6 +70,27 @@ async fn a_take_and_a_delivery_read_few_pages_whatever_is_waiting() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn bookmarks_hide_no_retry_of_a_large_rollback_and_suit_any_date_style() -> Result<()> {
+    let scene = Scene::start().await?;
+    let (database, report) = (&scene.database, scene.postgres.connect().await?);
+    let setup = "SET datestyle = 'SQL, DMY'; SET timezone = 'Asia/Jakarta'; INSERT INTO received_events_owner (name, token) VALUES ('billing', 0)";
+    database.batch_execute(&format!("{setup}; {}", delivery(20_000, "Placed", "n"))).await?;
+    report.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await?;
+    database.batch_execute("DELETE FROM received_events WHERE seq > 1200").await?;
+    database.batch_execute("BEGIN; DELETE FROM received_events; ROLLBACK").await?;
+
+    // The upkeep is repeated at once while it returns true.
+    while words(database, "SELECT received_events_tidy()").await? == "t" {}
+    scene
+        .until("SELECT count(*) FROM received_events WHERE attempts = 1 AND retry_at < now() - interval '1 s'", "1200")
+        .await?;
+    for _ in 0..1200 {
+        assert_eq!(words(database, "SELECT attempts FROM received_events_take_types('{Placed}')").await?, "1");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_keys_backlog_holds_up_no_other_key_by_default() -> Result<()> {
     let scene = Scene::start().await?;
     let _running = scene.subscribe(&[])?;

@@ -95,6 +95,32 @@ async fn an_event_goes_before_a_failing_later_one_but_not_beside_a_running_one()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn it_waits_for_missing_events_that_are_published_again_with_earlier_times() -> Result<()> {
+    let scene = Scene::start().await?;
+    let mut running = scene.subscribe(&[])?;
+    scene.request("Placed").await?;
+    scene.produce("a1#1:Refunded a2#2:Refunded").await?;
+    scene.until(SKIPPED, "2").await?;
+    let minute_ago_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64 - 60_000;
+    let republish = async |word| {
+        scene.send(vec![ProducerRecord { timestamp_ms: Some(minute_ago_ms), ..record(word) }], Compression::None).await
+    };
+    running.terminate().await?;
+    Pillion::new("topic records delete orders --before 2 -b").arg(scene.broker.address()).succeed().await?;
+    republish("a1#1:Refunded").await?;
+
+    scene.request("Placed,Refunded").await?;
+    let _running = scene.subscribe(&[])?;
+    scene.until_received("a1").await?;
+    scene.produce("a3#3:Refunded").await?;
+    scene.until_received("a1 a3").await?;
+    republish("a2#2:Refunded").await?;
+    scene.until_caught_up().await?;
+    assert_eq!(scene.handle("Refunded").await?, "a1 a2 a3");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_handler_is_told_of_events_that_have_expired_meanwhile() -> Result<()> {
     let scene = Scene::start().await?;
     let running = scene.subscribe(&["topics=orders,stock"])?;

@@ -216,7 +216,7 @@ impl Run {
         loop {
             database.batch_execute("SELECT received_events_tidy()").await?;
             database.batch_execute(end_backoffs).await?;
-            for _ in 0..rand::random_range(1..40) {
+            for _ in 0..rand::random_range(1..100) {
                 let seqs = words(&database, violations).await?;
                 ensure!(seqs.is_empty(), "oracle: the events {seqs} are stranded, or are ready before their turn");
                 pause(10).await;
@@ -236,7 +236,8 @@ impl Run {
                 Err(error) if is_conflict(&error) => {}
                 row => self.deleted.lock().unwrap().extend(row?.map(|row| row.get::<_, i32>(0) as u32)),
             }
-            pause(60).await;
+            // The long pauses let such events last until the catch-up meets them.
+            pause(if rand::random_bool(0.1) { 1000 } else { 60 }).await;
         }
         Ok(())
     }

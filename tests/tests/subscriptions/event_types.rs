@@ -56,7 +56,7 @@ async fn the_first_request_ends_the_storing_of_other_types_however_many_wait() -
 #[tokio::test(flavor = "multi_thread")]
 async fn events_that_may_have_left_their_topics_wait_a_minute_for_the_services_other_programs() -> Result<()> {
     let scene = Scene::start().await?;
-    let age = "UPDATE received_events SET received_at = now() - interval '8 days'";
+    let age = "UPDATE received_events SET record_time = now() - interval '8 days'";
     scene.database.batch_execute(&format!("{}; {age}", insert("(ARRAY['Paid', 'Viewed'])[n]", 2))).await?;
     scene.request("Placed").await?;
     scene.request("Paid").await?;

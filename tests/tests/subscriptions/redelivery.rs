@@ -235,7 +235,9 @@ async fn a_redelivery_that_names_a_given_up_type_takes_it_up_again() -> Result<(
     scene.produce("a1#1:Paid a2#2:Placed").await?;
     scene.until_received("a1 a2").await?;
     scene.command("ignore billing --type Paid").succeed().await?;
-    assert!(scene.command("redeliver billing --ignored --yes").fail().await?.contains("no event"));
+    for flags in ["", " --type Paid --key b"] {
+        assert!(scene.command(&format!("redeliver billing --ignored --yes{flags}")).fail().await?.contains("no event"));
+    }
 
     scene.command("redeliver billing --ignored --type Paid --yes").succeed().await?;
     scene.produce("b1#3:Paid").await?;

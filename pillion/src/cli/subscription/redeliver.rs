@@ -201,7 +201,11 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
         }
     }
     if !plan.revived_types.is_empty() {
-        writeln!(out, "The service will stop ignoring these types: {}.", escaped(&plan.revived_types.join(", ")))?;
+        writeln!(
+            out,
+            "The service will stop ignoring these types, whose events then hold up their keys until a worker takes them: {}.",
+            escaped(&plan.revived_types.join(", "))
+        )?;
     }
     if !plan.missing_ids.is_empty() {
         writeln!(out, "These ids were not found among the chosen events: {}.", escaped(&plan.missing_ids.join(", ")))?;
