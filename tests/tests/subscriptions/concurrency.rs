@@ -1,7 +1,7 @@
 //! Runs deliveries, takes, batches, rollbacks, killed sessions, deletions, redeliveries and a catch-up at the same time.
 //!
 //! The oracle: a key is never handled twice at once, no key is stranded, and the effects are complete and in order. Short
-//! pauses in the SQL widen its races. The second test removes each guard in turn, and expects the oracle to notice.
+//! pauses in the SQL widen its races, and the two narrowest are staged first. The second test removes each guard in turn, and expects the oracle to notice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -110,6 +110,7 @@ impl Run {
     }
 
     async fn play(&self) -> Result<()> {
+        self.stage_narrow_races().await?;
         // A small table makes the catch-up write many times.
         let _running = self.scene.subscribe(&["max.pending=40"])?;
         let programs = [
@@ -133,6 +134,47 @@ impl Run {
             ended = self.maintain() => return ended,
         }
         self.check_effects().await
+    }
+
+    /// Plays pillion's part in two races of a catch-up, and then empties the tables.
+    async fn stage_narrow_races(&self) -> Result<()> {
+        let Scene { database, postgres, .. } = &self.scene;
+        let (worker, pillion) = (postgres.connect().await?, postgres.connect().await?);
+        let write = |function: &str, id: u32, event_type: &str, lane: u32| {
+            format!(
+                "SELECT received_events_{function}, ARRAY[md5('{id}')::uuid], '{{{id}}}', '{{{event_type}}}', NULL, NULL, '{{utf8}}',
+                    '{{[]}}', NULL, '{{orders}}', '{{0}}', '{{{id}}}', NULL, '{{{lane}}}');"
+            )
+        };
+        let deliver = |id, event_type, lane| write("deliver(0, 0, '[]'", id, event_type, lane);
+        let catch_up = |id, lane| write("catch_up(0, 0", id, "Staged", lane);
+        database.batch_execute("INSERT INTO received_events_owner (name, token) VALUES ('billing', 0)").await?;
+
+        // Event 3 arrives during the handler of event 2, and event 1 then comes before both.
+        database.batch_execute(&(deliver(1, "Staged", 1) + &deliver(2, "Placed", 1))).await?;
+        worker.batch_execute("BEGIN; SELECT received_events_take_types('{Placed}')").await?;
+        database.batch_execute(&deliver(3, "Placed", 1)).await?;
+        worker.batch_execute("ROLLBACK").await?;
+        database
+            .batch_execute(&[deliver(4, "Paid", 2), deliver(5, "Staged", 2), deliver(6, "Paid", 2)].concat())
+            .await?;
+        self.scene.request("Staged").await?;
+        database.batch_execute(&catch_up(1, 1)).await?;
+        check_invariant(database).await?;
+
+        // Event 4 is taken while event 5 is being inserted before event 6.
+        worker.batch_execute("BEGIN; SELECT FROM received_events WHERE seq = 4 FOR UPDATE").await?;
+        pillion.batch_execute(&format!("BEGIN; {}", catch_up(5, 2))).await?;
+        let take = async { Ok(worker.batch_execute("DELETE FROM received_events WHERE seq = 4; COMMIT").await?) };
+        let commit = async {
+            self.scene.until("SELECT count(*) FROM pg_locks WHERE NOT granted", "1").await?;
+            anyhow::Ok(pillion.batch_execute("COMMIT").await?)
+        };
+        tokio::try_join!(take, commit)?;
+        check_invariant(database).await?;
+
+        let clear = "TRUNCATE received_events, received_events_owner, received_events_ids; DELETE FROM received_events_types WHERE name = 'Staged'";
+        Ok(database.batch_execute(clear).await?)
     }
 
     async fn send(&self) -> Result<()> {
@@ -210,15 +252,11 @@ impl Run {
         let database = self.scene.postgres.connect().await?;
         let end_backoffs = "UPDATE received_events SET retry_at = now() WHERE seq IN (
             SELECT seq FROM received_events WHERE attempts > 0 AND retry_at > now() FOR UPDATE SKIP LOCKED)";
-        let violations =
-            "SELECT seq FROM (SELECT *, min(seq) OVER (PARTITION BY lane) AS first FROM received_events) e
-            WHERE CASE WHEN seq = first THEN ready_at IS NULL ELSE ready_at IS NOT NULL AND (earlier_from <= first) IS NOT TRUE END";
         loop {
             database.batch_execute("SELECT received_events_tidy()").await?;
             database.batch_execute(end_backoffs).await?;
-            for _ in 0..rand::random_range(1..100) {
-                let seqs = words(&database, violations).await?;
-                ensure!(seqs.is_empty(), "oracle: the events {seqs} are stranded, or are ready before their turn");
+            for _ in 0..rand::random_range(1..10) {
+                check_invariant(&database).await?;
                 pause(10).await;
             }
         }
@@ -236,8 +274,7 @@ impl Run {
                 Err(error) if is_conflict(&error) => {}
                 row => self.deleted.lock().unwrap().extend(row?.map(|row| row.get::<_, i32>(0) as u32)),
             }
-            // The long pauses let such events last until the catch-up meets them.
-            pause(if rand::random_bool(0.1) { 1000 } else { 60 }).await;
+            pause(60).await;
         }
         Ok(())
     }
@@ -281,6 +318,15 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Each key's first event is ready. A later one is ready only if its search for earlier events would find the first.
+async fn check_invariant(database: &Client) -> Result<()> {
+    let violations = "SELECT seq FROM (SELECT *, min(seq) OVER (PARTITION BY lane) AS first FROM received_events) e
+        WHERE CASE WHEN seq = first THEN ready_at IS NULL ELSE ready_at IS NOT NULL AND (earlier_from <= first) IS NOT TRUE END";
+    let seqs = words(database, violations).await?;
+    ensure!(seqs.is_empty(), "oracle: the events {seqs} are stranded, or are ready before their turn");
+    Ok(())
 }
 
 async fn effects(database: &Client) -> Result<Vec<u32>> {
