@@ -56,6 +56,7 @@ impl Databases {
                 $$ BEGIN PERFORM pg_sleep(0.05), pg_terminate_backend(pg_backend_pid()), pg_sleep(60); END $$;
             CREATE TRIGGER die BEFORE INSERT ON effects FOR EACH ROW WHEN (NEW.key < '6') EXECUTE FUNCTION die()";
         receiver.batch_execute(poison).await?;
+        sender.batch_execute("SELECT deposit(key::text, 1) FROM generate_series(0, 5) key").await?;
         let waiting = "SELECT count(DISTINCT key) FROM received_events WHERE key < '6' AND type = 'Deposit'";
         until(&self.receiver, &format!("({waiting}) = 6")).await?;
         let id: Uuid = sender.query_one("SELECT deposit('7', 1)", &[]).await?.get(0);

@@ -82,7 +82,7 @@ impl Scenario {
     }
 
     async fn inject(&mut self, fault: Fault) -> Result<()> {
-        let Self { workers, deployment, databases, random, .. } = self;
+        let Self { senders, workers, deployment, databases, random, .. } = self;
         match fault {
             Fault::KillDeliverer => deployment.kill_deliverer(databases, random).await,
             Fault::KillBroker => deployment.kill_broker().await,
@@ -91,7 +91,13 @@ impl Scenario {
                 *workers = Clients::start(&databases.receiver_url(), &WORKERS, random);
                 Ok(())
             }
-            Fault::PoisonKeys => databases.poison_keys().await,
+            Fault::PoisonKeys => {
+                // The senders would fill a small table with the poisoned keys' events, and then every key has to wait.
+                senders.kill().await?;
+                databases.poison_keys().await?;
+                *senders = Clients::start(&databases.sender.url(), &SENDERS, random);
+                Ok(())
+            }
             Fault::KillSender => crash(&mut databases.sender, random).await,
             Fault::KillReceiver => crash(&mut databases.receiver, random).await,
             Fault::FreezeDeliverers => deployment.freeze_deliverers(databases).await,
