@@ -62,11 +62,10 @@ class Service:
             writer.start()
 
     def deploy_generated_worker(self, file: Path, wait_for_traffic: Callable[[], None]) -> None:
-        """A rolling deploy, in which both workers run for a while."""
+        """A rolling deploy. The old worker takes every type, so it is refused once the new one has named its types."""
+        self._is_deploying = True
         self._generated_worker = self._start_generated_worker(file, TYPES)
-        wait_for_traffic()
-        self._retiring.set()
-        self._released_worker.join(30)
+        wait_for("the old worker to be refused", lambda: not self._released_worker.is_alive())
         wait_for_traffic()
 
     def check_late_handler(self, file: Path) -> None:
@@ -117,7 +116,7 @@ class Service:
         return thread
 
     def _start_released_worker(self) -> None:
-        self._retiring = threading.Event()
+        self._retiring, self._is_deploying = threading.Event(), False
         self._released_worker = self._spawn(self._work, self._worker_url)
 
     def _start_generated_worker(self, file: Path, types: list[str]):
@@ -149,6 +148,10 @@ class Service:
                             self._handle(database, *event[1:])
                 except LookupError as error:
                     database.execute("SELECT received_events_fail(%s, %s)", [event[0], str(error)])
+                except psycopg.errors.RaiseException as error:
+                    if self._is_deploying and "has named its event types" in str(error):
+                        return
+                    raise
                 list(database.notifies(timeout=0 if event else 1, stop_after=1))
 
     def _consume(self, bootstrap: str) -> None:
