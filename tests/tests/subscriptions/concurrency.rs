@@ -1,7 +1,8 @@
 //! Runs deliveries, takes, batches, rollbacks, killed sessions, deletions, redeliveries and a catch-up at the same time.
 //!
 //! The oracle: a key is never handled twice at once, no key is stranded, and the effects are complete and in order. Short
-//! pauses in the SQL widen its races, and the two narrowest are staged first. The second test removes each guard in turn, and expects the oracle to notice.
+//! pauses in the SQL widen its races, and the two narrowest are staged first.
+//! The second test removes each guard in turn, and expects the oracle to notice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
