@@ -46,6 +46,17 @@
 
 {pages_read} = pg_stat_get_xact_blocks_fetched('{table}'::regclass) + pg_stat_get_xact_blocks_fetched('{table_ready}'::regclass)
 
+-- The session setting with the bookmarks of `types`.
+{bookmarks_setting} = 'pillion.bookmarks_' || to_hex(hashtext(concat('{table}', types)))
+
+-- A take that finds nothing does not write, so a worker would never notice that its server has been replaced.
+{refuse_read_only} = IF current_setting('transaction_read_only') = 'on' THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'the database is read-only, so no event can be handled on this server';
+    END IF;
+
+-- Whether the last rollback of a row has counted as a failure before its worker could report the outcome.
+{has_unreported_failure} = (error IS NOT DISTINCT FROM {unreported} AND retry_at > clock_timestamp())
+
 {unreported} = 'its transaction was rolled back without a reason: the worker may have crashed, or ignored an SQL error'
 
 -- Some drivers cannot read an infinite time.

@@ -93,16 +93,16 @@ LANGUAGE sql STABLE {index_plans} AS $pillion$
 $pillion$;
 
 -- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
--- If the rollback has already counted as a failure, this only adds the reason.
+-- If the rollback has already counted as a failure, this only adds the reason. The jitter spreads the retries after an outage.
 CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
 LANGUAGE plpgsql SET lock_timeout = '500ms' AS $pillion$
 DECLARE
     revision CONSTANT integer := {revision};
 BEGIN
-    UPDATE {table} SET error = left(reason, 2000) WHERE seq = event_seq AND error = {unreported} AND retry_at > clock_timestamp();
+    UPDATE {table} SET error = left(reason, 2000) WHERE seq = event_seq AND {has_unreported_failure};
     IF NOT FOUND THEN
         UPDATE {table} SET attempts = attempts + 1, error = left(reason, 2000),
-            retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 9), 300))
+            retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 8), 240) * (0.75 + random() / 2))
         WHERE seq = event_seq;
     END IF;
     IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
@@ -138,23 +138,40 @@ BEGIN
 END
 $pillion$;
 
+-- Returns up to `max_events` events that directly follow a locked one in its key, and can share its batch. Nobody else can take them.
+CREATE OR REPLACE FUNCTION {table_followers}(of_lane bigint, head_seq bigint, types text[], max_events integer) RETURNS bigint[]
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    RETURN ARRAY(SELECT seq FROM (
+        SELECT e.seq, bool_and((e.retry_at IS NULL AND {indexed_type} = ANY (types)) IS TRUE) OVER (ORDER BY +e.seq) AS is_reachable
+        FROM {table} e WHERE e.lane = of_lane AND +e.seq > head_seq ORDER BY +e.seq LIMIT max_events) successors WHERE is_reachable);
+END
+$pillion$;
+
 -- Deletes and returns up to `max_events` events of these types, in order, with at most `max_per_key` of each key. Null
--- means every type. A rollback returns them. The queues take turns at random, and a retry comes alone.
-CREATE OR REPLACE FUNCTION {table_take_types}(types text[], max_events integer DEFAULT 1, max_per_key integer DEFAULT 1)
+-- means every type. A rollback returns them. The queues take turns at random, and a retry comes alone. With `batch_sizes`,
+-- the events have one type, whose size replaces both limits.
+CREATE OR REPLACE FUNCTION {table_take_types}(types text[], max_events integer DEFAULT 1, max_per_key integer DEFAULT 1,
+    batch_sizes integer[] DEFAULT NULL)
 RETURNS SETOF {table} LANGUAGE plpgsql {index_plans} AS $pillion$
 DECLARE
     -- Deleted rows collect at the front of each queue until vacuum removes them. A session skips them with bookmarks.
     -- The setting has their expiry, the types, and a time for each queue.
-    setting CONSTANT text := 'pillion.bookmarks_' || to_hex(hashtext(concat('{table}', types)));
+    setting CONSTANT text := {bookmarks_setting};
     saved text[] := nullif(current_setting(setting, true), '');
     bookmarks timestamptz[];
     pages bigint := {pages_read};
+    -- The types that may be taken. The others are null, so that each keeps the place of its bookmarks.
+    open_types text[];
+    type_name text;
     taken bigint[];
+    followers bigint[];
     keys_left integer;
     head record;
     event {table};
     contexts text[];
 BEGIN
+    {refuse_read_only}
     IF current_setting('pillion.has_requested', true) = 'on' THEN
         RAISE 'this transaction has requested event types' USING HINT = 'Commit the request before you take an event.';
     ELSIF (max_events > 0 AND max_per_key > 0) IS NOT TRUE THEN
@@ -172,9 +189,25 @@ BEGIN
         types := {table_ready_types}();
     END IF;
 
-    taken := {table_claim}(types, bookmarks, 1, NULL);
-    IF max_events > 1 THEN
-        taken := taken || (SELECT {table_claim}(types, bookmarks, max_events - 1, seq) FROM {table} WHERE seq = taken[1] AND retry_at IS NULL);
+    open_types := types;
+    FOR type_name IN SELECT name FROM {table_types} WHERE paused_until > statement_timestamp() LOOP
+        open_types := array_replace(open_types, type_name, NULL);
+    END LOOP;
+    taken := {table_claim}(open_types, bookmarks, 1, NULL);
+
+    IF max_events > 1 OR batch_sizes IS NOT NULL THEN
+        SELECT e.seq, e.lane, {indexed_type} AS type INTO head FROM {table} e WHERE e.seq = taken[1] AND e.retry_at IS NULL;
+        IF batch_sizes IS NOT NULL THEN
+            max_events := batch_sizes[array_position(types, head.type)];
+            max_per_key := max_events;
+            open_types := ARRAY(SELECT CASE WHEN name = head.type THEN name END FROM unnest(types) name);
+        END IF;
+        -- Each key of a batch costs an update of its next event, so keys with a backlog are taken only as far as needed.
+        IF head.seq IS NOT NULL AND max_events > 1 THEN
+            followers := {table_followers}(head.lane, head.seq, open_types, least(max_events, max_per_key) - 1);
+            keys_left := ceil(max_events / (cardinality(followers) + 1.0)) - 1;
+            taken := taken || {table_claim}(open_types, bookmarks, keys_left, head.seq);
+        END IF;
     END IF;
 
     -- After a long scan, the bookmarks move to the first free events. An event can commit before its bookmark, so they
@@ -189,17 +222,17 @@ BEGIN
         FROM {queues};
     END IF;
 
-    -- The keys share the remaining room. Nobody else can take the successors of a locked event.
-    IF max_per_key > 1 THEN
-        keys_left := cardinality(taken);
-        FOR head IN SELECT seq, lane FROM {table} WHERE seq = ANY (taken) AND retry_at IS NULL LOOP
-            taken := taken || ARRAY(SELECT seq FROM (
-                SELECT e.seq, bool_and(e.retry_at IS NULL AND {indexed_type} = ANY (types)) OVER (ORDER BY +e.seq) AS is_reachable
-                FROM {table} e WHERE e.lane = head.lane AND +e.seq > head.seq ORDER BY +e.seq
-                LIMIT least(max_per_key - 1, (max_events - cardinality(taken)) / keys_left)) successors WHERE is_reachable);
+    -- The other keys share the remaining room.
+    keys_left := cardinality(taken) - 1;
+    IF max_per_key > 1 AND keys_left > 0 THEN
+        FOR head IN SELECT seq, lane FROM {table} WHERE seq = ANY (taken[2:]) LOOP
+            EXIT WHEN cardinality(taken) + cardinality(followers) >= max_events;
+            followers := followers || {table_followers}(head.lane, head.seq, open_types,
+                least(max_per_key - 1, (max_events - cardinality(taken) - cardinality(followers)) / keys_left));
             keys_left := keys_left - 1;
         END LOOP;
     END IF;
+    taken := taken || followers;
 
     IF cardinality(taken) > 0 THEN
         -- The scan of the primary key returns the rows in order.

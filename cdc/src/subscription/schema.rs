@@ -13,7 +13,7 @@ use crate::setup::{Object, Setup, Step, ownership, roles};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the tables and functions. Raise it with each change of them. Released workers must keep working.
-pub(super) const REVISION: u32 = 7;
+pub(super) const REVISION: u32 = 8;
 /// The suffix of the table of undone events, which only pillion uses.
 pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
@@ -32,7 +32,7 @@ pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
 /// The suffixes of the names of the functions that every revision has. Each declares the revision.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 /// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
-pub(super) const ADDED_FUNCTIONS: [&str; 24] = [
+pub(super) const ADDED_FUNCTIONS: [&str; 34] = [
     "_previous",
     "_fate",
     "_attach",
@@ -57,6 +57,16 @@ pub(super) const ADDED_FUNCTIONS: [&str; 24] = [
     "_heartbeat",
     "_attempt",
     "_abort",
+    "_followers",
+    "_give_up",
+    "_require_primary",
+    "_session",
+    "_next",
+    "_refuse_commit",
+    "_finish",
+    "_discard",
+    "_terminate",
+    "_report",
 ];
 /// The trigger that gives a deleted event's turn to its successor.
 pub(crate) const TRIGGER: &str = "pillion_promote";
@@ -70,7 +80,7 @@ pub(super) const TYPE_NAME: &str = "coalesce(nullif(e.type, ''), e.topic)";
 const LOCK_CLASS: i32 = 0x7069_6c6c;
 
 /// The changes of the tables: the revision, the suffixes of the objects that it has added, and its SQL.
-const MIGRATIONS: [(u32, &[&str], &str); 5] = [
+const MIGRATIONS: [(u32, &[&str], &str); 6] = [
     (
         1,
         &["", "_owner", "_offsets", "_checkpoints", "_ids", "_retry", "_checkpoints_age", "_ids_age"],
@@ -80,13 +90,15 @@ const MIGRATIONS: [(u32, &[&str], &str); 5] = [
     (4, &[WORKER_SEQUENCE], include_str!("migrations/004_worker_version.sql")),
     (5, &[UNDONE_TABLE], include_str!("migrations/005_undone_events.sql")),
     (7, &["_key", "_unchecked", "_ready"], include_str!("migrations/007_queue.sql")),
+    (8, &["_types_paused", "_discards"], include_str!("migrations/008_outcomes.sql")),
 ];
 /// The files with the functions, in the order in which they are created.
-const FUNCTION_FILES: [&str; 5] = [
+const FUNCTION_FILES: [&str; 6] = [
     include_str!("queue.sql"),
     include_str!("types.sql"),
     include_str!("delivery.sql"),
     include_str!("workers.sql"),
+    include_str!("outcomes.sql"),
     include_str!("revision.sql"),
 ];
 

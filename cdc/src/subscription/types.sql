@@ -91,14 +91,14 @@ END
 $pillion$;
 
 -- Records that a worker handles these types. A worker calls it every five seconds, in a transaction of its own. The result
--- has messages for the worker's log.
-CREATE OR REPLACE FUNCTION {table_request}(types text[]) RETURNS SETOF text
+-- has messages for the worker's log, which do not mention the types that it has `given_up`.
+CREATE OR REPLACE FUNCTION {table_request}(types text[], given_up text[] DEFAULT NULL) RETURNS SETOF text
 LANGUAGE plpgsql SET jit = off AS $pillion$
 DECLARE
     request_time CONSTANT timestamptz := clock_timestamp();
     -- A type that was last requested together with one of these belonged to this worker's predecessor.
     former_types CONSTANT text[] := ARRAY(SELECT name FROM {table_types}
-        WHERE name <> ALL (types) AND NOT is_given_up AND (requested_at < request_time - {running_time}
+        WHERE name <> ALL (types || given_up) AND NOT is_given_up AND (requested_at < request_time - {running_time}
             OR requested_at IN (SELECT requested_at FROM {table_types} WHERE name = ANY (types))));
 BEGIN
     -- A service with many workers needs only one of their requests every few seconds.
@@ -121,10 +121,10 @@ BEGIN
                 THEN 'this service has ignored earlier events of the type %1$s: %2$s. To handle them, run '
                     '`pillion subscription redeliver %3$s --ignored --type %4$s`'
                 ELSE 'the service has handled the type %1$s, but this worker does not. Its events hold up their keys until a worker '
-                    'takes them. If no other program handles it, give it up: run `pillion subscription ignore %3$s --type %4$s`, or call %5$s' END,
+                    'takes them. If no other program handles it, give it up: name it in the worker''s option for given-up types, '
+                    'or run `pillion subscription ignore %3$s --type %4$s`' END,
             to_json(name), skipped, coalesce((SELECT o.name FROM {table_owner} o), 'NAME'),
-            CASE WHEN name ~ '^\w[\w.:/-]*$' THEN name WHEN name ~ '^\w[\w .:/$-]*$' THEN quote_literal(name) ELSE 'TYPE' END,
-            '{table_ignore}'::regproc)
+            CASE WHEN name ~ '^\w[\w.:/-]*$' THEN name WHEN name ~ '^\w[\w .:/$-]*$' THEN quote_literal(name) ELSE 'TYPE' END)
         FROM {table_types} WHERE name = ANY (former_types) OR name = ANY (types) AND skipped > 0 AND catching_up_since IS NULL
         ORDER BY name;
 END
@@ -147,5 +147,19 @@ BEGIN
     UPDATE {table_types} SET is_given_up = true, catching_up_since = NULL WHERE name = ANY (types);
     PERFORM {table_sort}(NULL, types);
     RETURN (SELECT coalesce(sum(skipped) - skipped_before, 0) FROM {table_types} WHERE name = ANY (types));
+END
+$pillion$;
+
+-- As `_ignore`, for the types that a service's code names. It leaves out those that a worker still requests, as during a
+-- deployment. Requests and pillion's maintenance then delete the waiting events, in bounded parts.
+CREATE OR REPLACE FUNCTION {table_give_up}(types text[]) RETURNS void
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    IF EXISTS (SELECT unnest(types) EXCEPT SELECT name FROM {table_types} WHERE is_given_up OR requested_at > clock_timestamp() - {running_time}) THEN
+        PERFORM {table_declare}(types);
+        UPDATE {table_types} SET is_given_up = true, catching_up_since = NULL
+        WHERE name = ANY (types) AND (requested_at > clock_timestamp() - {running_time}) IS NOT TRUE;
+        UPDATE {table_workers} SET is_sorted = false;
+    END IF;
 END
 $pillion$;

@@ -1,15 +1,126 @@
--- A worker calls this every five seconds, in a transaction of its own. It requests the types unless they are null, and
--- records the version of a generated worker. The result has messages for the worker's log.
-CREATE OR REPLACE FUNCTION {table_heartbeat}(types text[], worker_version integer DEFAULT NULL) RETURNS SETOF text
-LANGUAGE plpgsql AS $pillion$
+-- The logic that the workers of all languages share. A worker calls `_session` on each new connection, and then sends the
+-- statements that it returns. It calls `_report` of outcomes.sql after each rollback, and `_heartbeat` on a connection of its own.
+
+-- A worker calls this every five seconds, in a transaction of its own. It requests the types unless they are null, gives up
+-- those of `given_up` that no other worker requests, and records the version of a generated worker. The result has messages
+-- for the worker's log.
+CREATE OR REPLACE FUNCTION {table_heartbeat}(types text[], worker_version integer DEFAULT NULL, given_up text[] DEFAULT NULL)
+RETURNS SETOF text LANGUAGE plpgsql SET lock_timeout = '10s' AS $pillion$
 DECLARE
     now_seconds CONSTANT bigint := extract(epoch FROM clock_timestamp());
 BEGIN
+    PERFORM {table_require_primary}();
     PERFORM setval('{table_worker_version}', now_seconds * 1000 + worker_version) FROM {table_worker_version}
     WHERE worker_version BETWEEN 1 AND 999 AND abs(now_seconds - last_value / 1000)
         >= CASE WHEN worker_version < last_value % 1000 THEN 0 WHEN worker_version = last_value % 1000 THEN 10 ELSE 30 END;
+    IF cardinality(given_up) > 0 THEN
+        PERFORM {table_give_up}(given_up);
+    END IF;
     IF types IS NOT NULL THEN
-        RETURN QUERY SELECT {table_request}(types);
+        RETURN QUERY SELECT {table_request}(types, given_up);
+    END IF;
+END
+$pillion$;
+
+-- Fails on a server that has become read-only. ALTER DATABASE does not change an open session, so its setting is read too.
+-- A setting of the role or of the connection takes precedence over that one.
+CREATE OR REPLACE FUNCTION {table_require_primary}() RETURNS void
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    IF EXISTS (SELECT FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) entry
+        WHERE setrole = 0 AND datname = current_database() AND entry ~* '^default_transaction_read_only=(on|t|y|1)')
+    THEN
+        PERFORM set_config('transaction_read_only', 'on', true) FROM pg_settings
+        WHERE name = 'default_transaction_read_only' AND source NOT IN ('user', 'database user', 'client', 'session');
+    END IF;
+    {refuse_read_only}
+END
+$pillion$;
+
+-- Returns the statements with which a worker handles events on this connection, and a text that identifies the server's
+-- current run. Call it in a transaction that the service's own library has begun, so that it sees the service's isolation
+-- level and settings. `batch_sizes` has the most events that the handler of each type takes at once.
+--
+-- `take_sql` begins a transaction and takes events, and `commit_sql` ends their attempt. Both can share one round trip.
+CREATE OR REPLACE FUNCTION {table_session}(types text[], batch_sizes integer[], limit_seconds double precision, concurrency integer,
+    OUT server text, OUT take_sql text, OUT commit_sql text)
+LANGUAGE plpgsql AS $pillion$
+DECLARE
+    isolation CONSTANT text := current_setting('transaction_isolation');
+    settings jsonb;
+BEGIN
+    PERFORM {table_require_primary}();
+    IF isolation = 'serializable' AND concurrency > 1 THEN
+        RAISE feature_not_supported USING MESSAGE = 'the connection uses the isolation level SERIALIZABLE, at which concurrent '
+            'handlers would keep aborting each other. Set the concurrency to 1, or give the worker a connection with a lower level';
+    END IF;
+    -- pg_settings omits custom settings, such as `app.tenant`, so their names come from the code that reads them.
+    SELECT jsonb_object_agg(name, current_setting(name, true)) INTO settings FROM (
+        SELECT name FROM pg_settings WHERE source = 'session' AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+        UNION
+        SELECT parts[1] FROM (
+            SELECT prosrc FROM pg_proc WHERE oid >= 16384
+            UNION ALL SELECT concat(qual, with_check) FROM pg_policies
+        ) readers (code), regexp_matches(code, 'current_setting\(\s*''((?!pillion\.)\w+\.[\w.]+)''', 'gi') parts
+        WHERE current_setting(parts[1], true) <> '' AND parts[1] NOT IN (SELECT name FROM pg_settings)
+    ) names;
+
+    server := extract(epoch FROM pg_postmaster_start_time());
+    take_sql := format('BEGIN ISOLATION LEVEL %s; SELECT * FROM %s(%L, %L, %s)', isolation, '{table_next}', types,
+        CASE WHEN 1 < ANY (batch_sizes) THEN batch_sizes END, least(limit_seconds, 2000000));
+    -- Deferred triggers run first, because they may need the handler's settings. The handler's role may not use this schema.
+    commit_sql := format('SET CONSTRAINTS ALL IMMEDIATE; SET ROLE %L; SELECT %s(%L, %L); COMMIT',
+        current_setting('role'), '{table_finish}', settings, {bookmarks_setting});
+END
+$pillion$;
+
+-- Takes the next event or batch, and begins its attempt. From now on, the transaction cannot commit before `_finish`, because
+-- a commit runs the query of each cursor that is declared WITH HOLD.
+CREATE OR REPLACE FUNCTION {table_next}(types text[], batch_sizes integer[], limit_seconds double precision)
+RETURNS TABLE (seq bigint, id text, type text, key text, payload text, encoding text, headers jsonb, tracingspancontext text, topic text,
+    partition integer, record_offset bigint, attempts integer, error text, sent_at double precision, attempt bigint)
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    RETURN QUERY SELECT e.seq, e.id, e.type, e.key, e.payload, e.encoding, e.headers, e.tracingspancontext, e.topic,
+        e.partition, e.record_offset, e.attempts, e.error, date_part('epoch', coalesce(e.record_time, e.received_at)), txid_current()
+    FROM {table_take_types}(types, batch_sizes => batch_sizes) e;
+    IF FOUND THEN
+        attempt := {table_attempt}(limit_seconds);
+        EXECUTE 'DECLARE pillion_attempt NO SCROLL CURSOR WITH HOLD FOR SELECT {table_refuse_commit}()';
+    END IF;
+END
+$pillion$;
+
+CREATE OR REPLACE FUNCTION {table_refuse_commit}() RETURNS void
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    RAISE invalid_transaction_termination USING MESSAGE = 'a handler must not commit the transaction of its event';
+END
+$pillion$;
+
+-- Lets the attempt commit, and gives the session back the `settings` that it had at first. It fails if the transaction is not
+-- the one that took the events. A rollback undoes a handler's settings by itself.
+CREATE OR REPLACE FUNCTION {table_finish}(settings jsonb, bookmarks_setting text) RETURNS void
+LANGUAGE plpgsql AS $pillion$
+DECLARE
+    guard refcursor := 'pillion_attempt';
+    bookmarks CONSTANT text := current_setting(bookmarks_setting, true);
+    durability CONSTANT text := current_setting('synchronous_commit');
+    assigned text;
+BEGIN
+    IF txid_current_if_assigned() IS NULL THEN
+        RAISE invalid_transaction_termination USING MESSAGE = 'the handler has ended the transaction of its event';
+    END IF;
+    CLOSE guard;
+    RESET ALL;
+    IF settings IS NOT NULL THEN
+        PERFORM set_config(key, value, false) FROM jsonb_each_text(settings);
+    END IF;
+    IF bookmarks <> '' THEN
+        assigned := set_config(bookmarks_setting, bookmarks, false);
+    END IF;
+    IF durability <> current_setting('synchronous_commit') THEN
+        assigned := set_config('synchronous_commit', durability, true);
     END IF;
 END
 $pillion$;
@@ -28,26 +139,5 @@ BEGIN
         END IF;
     END LOOP;
     RETURN txid_current();
-END
-$pillion$;
-
--- Ends an attempt's transaction if it is still open, and records the failure. Returns false if the event is gone.
-CREATE OR REPLACE FUNCTION {table_abort}(event_seq bigint, reason text, attempt bigint) RETURNS boolean
-LANGUAGE plpgsql AS $pillion$
-DECLARE
-    transaction_id CONSTANT xid := (attempt % 4294967296)::text::xid;
-BEGIN
-    IF EXISTS (SELECT FROM {table} e WHERE e.seq = event_seq AND e.xmax = transaction_id) THEN
-        -- A session that runs a statement does not notice that its client has disconnected.
-        BEGIN
-            PERFORM pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_xid = transaction_id AND pid <> pg_backend_pid();
-            FOR wait IN 1..CASE WHEN FOUND THEN 100 ELSE 0 END LOOP
-                EXIT WHEN NOT EXISTS (SELECT FROM pg_locks WHERE transactionid = transaction_id);
-                PERFORM pg_sleep(0.01);
-            END LOOP;
-        EXCEPTION WHEN insufficient_privilege THEN NULL;
-        END;
-    END IF;
-    RETURN {table_fail}(event_seq, reason);
 END
 $pillion$;
