@@ -106,6 +106,15 @@ impl NoticeTopic {
         };
         let (key, value) = (write(&self.key, vec![key.into()]), write(&self.value, fields));
         let topic = Arc::clone(&self.name);
-        OutboxEvent { topic, partition: None, key, value, headers: Vec::new(), trace: None, timestamp_ms }
+        OutboxEvent {
+            topic,
+            partition: None,
+            key,
+            value,
+            headers: Vec::new(),
+            trace: None,
+            starts_trace: false,
+            timestamp_ms,
+        }
     }
 }

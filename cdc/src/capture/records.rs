@@ -215,6 +215,7 @@ impl<'a> EventWriter<'a> {
                 value,
                 headers: self.headers(number)?,
                 trace: self.context().and_then(|transaction| transaction.context.trace.clone()),
+                starts_trace: false,
                 timestamp_ms: self.transaction.commit_time_ms(),
             });
             Ok(())

@@ -47,11 +47,16 @@ pub(crate) enum ContextError {
 pub(crate) struct Context {
     pub(crate) trace: Option<TraceContext>,
     pub(crate) headers: Vec<Header>,
+    /// Whether a column holds an empty string, which leaves a trace on purpose.
+    pub(crate) starts_trace: bool,
 }
 
 impl Context {
     /// Reads the valid part of an outbox row's column, and reports the rest.
     pub(super) fn of_column(content: &[u8], report: impl FnOnce(ContextError)) -> Context {
+        if matches!(content, b"" | br#""""#) {
+            return Context { starts_trace: true, ..Context::default() };
+        }
         let text = String::from_utf8_lossy(content);
         // A JSON column may hold null, or any of the forms as a string.
         let is_scalar = text.starts_with('"') || text == "null";

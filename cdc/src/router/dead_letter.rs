@@ -170,6 +170,7 @@ fn record(topic: &str, poison: &Poison<'_>, readable: Readable, value: String) -
         value: Some(value.into()),
         headers,
         trace: readable.trace,
+        starts_trace: false,
         timestamp_ms: poison.commit_time_ms,
     }
 }

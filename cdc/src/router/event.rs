@@ -33,6 +33,8 @@ pub struct OutboxEvent {
     pub headers: Vec<Header>,
     /// The trace the row was written in.
     pub trace: Option<TraceContext>,
+    /// Whether the row's context is an empty string, with which a sender asks that its consumers start a new trace.
+    pub starts_trace: bool,
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
 }

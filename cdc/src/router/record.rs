@@ -36,7 +36,7 @@ impl Router {
         let id = fields.id.ok_or(RouteError::NoId)?;
         // With room for `traceparent`.
         let mut headers = Vec::with_capacity(2 + fields.additional.len());
-        let Context { trace, headers: entries } =
+        let Context { trace, headers: entries, starts_trace } =
             fields.span_context.map(|column| Context::of_column(column.text, report)).unwrap_or_default();
         let is_placed =
             |name| fields.additional.iter().any(|placed| placed.target == Target::Header && *placed.name == name);
@@ -60,6 +60,7 @@ impl Router {
             value: self.converted_value(&fields)?,
             headers,
             trace,
+            starts_trace,
             timestamp_ms: fields.timestamp.map_or(Ok(commit_time_ms), timestamp_ms)?,
         })
     }

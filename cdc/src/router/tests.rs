@@ -115,6 +115,7 @@ fn default_options_make_debeziums_record_and_a_type_header() {
             value: bytes(payload),
             headers: vec![header("id", ID), header("type", "OrderCreated")],
             trace: None,
+            starts_trace: false,
             timestamp_ms: COMMIT_TIME_MS,
         }
     );

@@ -28,6 +28,7 @@ fn event(context: Option<&str>) -> OutboxEvent {
         value: Some(Bytes::from_static(b"{}")),
         headers: Vec::new(),
         trace: context.and_then(TracingSpanContext::parse),
+        starts_trace: false,
         timestamp_ms: 0,
     }
 }

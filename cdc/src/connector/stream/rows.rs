@@ -197,7 +197,8 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         time_ms: i64,
     ) {
         let status = &self.via.connector.status;
-        if let Some(event) = event.filter(|event| *event.topic != *BENCHMARK_TOPIC) {
+        // An event that leaves its trace on purpose does not show whether the service passes its context on.
+        if let Some(event) = event.filter(|event| *event.topic != *BENCHMARK_TOPIC && !event.starts_trace) {
             status.note_trace_context(event.trace.is_some() || error.is_some(), time_ms);
         }
         if let Some(error) = error {

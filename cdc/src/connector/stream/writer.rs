@@ -328,8 +328,16 @@ impl<'a, P: Publisher> Writer<'a, P> {
     pub(super) async fn requires_keys(&mut self, topic: &Arc<str>) -> Result<bool, Ended> {
         self.ensure_topic(topic).await.map_err(not_committed)?;
         let (topic, headers) = (Arc::clone(topic), Vec::new());
-        let probe =
-            OutboxEvent { topic, partition: None, key: None, value: None, headers, trace: None, timestamp_ms: 0 };
+        let probe = OutboxEvent {
+            topic,
+            partition: None,
+            key: None,
+            value: None,
+            headers,
+            trace: None,
+            starts_trace: false,
+            timestamp_ms: 0,
+        };
         Ok(self.liveness.warn_if_slow(self.publisher.foreseen_refusal(&probe)).await.is_some())
     }
 

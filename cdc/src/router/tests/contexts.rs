@@ -28,6 +28,17 @@ fn a_column_named_traceparent_gives_the_trace_and_one_header() {
 }
 
 #[test]
+fn an_empty_context_starts_a_new_trace_although_another_column_has_one() {
+    for (kind, empty) in [(TEXT, ""), (JSONB, r#""""#)] {
+        let table = Table::new().with("tracingspancontext", kind, Some(empty)).with("traceparent", TEXT, Some(CONTEXT));
+        let event = table.route(&[]).unwrap();
+        assert!(event.starts_trace);
+        assert_eq!(event.record_headers(), [header("id", ID), header("type", "OrderCreated")]);
+    }
+    assert!(!Table::new().with("tracingspancontext", TEXT, None).route(&[]).unwrap().starts_trace);
+}
+
+#[test]
 fn an_unreadable_part_is_reported_and_a_valid_trace_is_kept() {
     let with = |rest: &str| format!("traceparent={CONTEXT}\n{rest}");
     for (text, has_trace, expected) in [
