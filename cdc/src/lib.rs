@@ -51,8 +51,8 @@ pub use catalog::Source;
 pub use config::{
     Autocreate, ConfigError, ConnectorConfig, Converters, DEFAULT_BOOTSTRAP, DEFAULT_EVENT_BYTES, DebeziumOutbox,
     Delivery, Deployment, EVENT_BYTES_MAX, EVENT_OVERHEAD, GivenKeys, KafkaOptions, OnError, OnFailure,
-    RecoveryOptions, ScheduleOptions, SnapshotMode, SourceMode, SourceOptions, TopicCreation, TopicCreationError,
-    TopicSettings, connector_settings,
+    RecoveryOptions, RecurringEvent, ScheduleOptions, SnapshotMode, SourceMode, SourceOptions, TopicCreation,
+    TopicCreationError, TopicSettings, connector_settings, recurring_settings,
 };
 pub use connector::renaming::{former_connector, introduce};
 pub use connector::{ConnectorError, RowPosition, recovery};
@@ -71,12 +71,12 @@ pub use progress::{Divergence, Progress, SourceName, StartError};
 pub use source::stored::NoRowTime;
 pub use status::Flow;
 pub use status::Obstacle;
-pub use status::ScheduleStatus;
 pub use status::contexts::UnreadableContexts;
 pub use status::unused_partitions::UnusedPartitions;
 pub use status::{
     Pause, Snapshot, StaleState, Staleness, State, Status, TableOperation, TableSnapshot, TableSnapshotState,
     TableStatus,
 };
+pub use status::{RecurringStatus, ScheduleStatus};
 pub use terms::Terms;
 pub use trace_default::trace_default_statement;

@@ -20,7 +20,7 @@ use crate::postgres::{Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::creation_note;
 use crate::progress::SourceName;
 use crate::setup::notes::{
-    DatabaseNote, can_use_notes, given_up_prefix, notes_beside, notes_table, shared_notes_table,
+    DatabaseNote, can_use_notes, given_up_prefix, notes_beside, notes_table, recurring_prefix, shared_notes_table,
 };
 use crate::setup::schemas::is_managed_schema;
 use crate::setup::{LOCK, sending};
@@ -333,9 +333,10 @@ impl Removal {
         }
         let names = [DatabaseNote::Claim, DatabaseNote::EventsWithoutRows].map(|note| literal(&note.name(slot)));
         self.plan.statements.push(format!(
-            "DELETE FROM {notes} WHERE name IN ({}) OR starts_with(name, {});",
+            "DELETE FROM {notes} WHERE name IN ({}) OR starts_with(name, {}) OR starts_with(name, {});",
             names.join(", "),
-            literal(&given_up_prefix(slot))
+            literal(&given_up_prefix(slot)),
+            literal(&recurring_prefix(slot))
         ));
         Ok(())
     }

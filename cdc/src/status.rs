@@ -28,7 +28,7 @@ pub(crate) mod unused_partitions;
 pub use flow::{Flow, Obstacle};
 pub(crate) use lineage::Lineage;
 pub(crate) use schedule::Peer;
-pub use schedule::ScheduleStatus;
+pub use schedule::{RecurringStatus, ScheduleStatus};
 pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use table_restore::PublishedRow;
 pub use table_restore::RestoreSource;

@@ -27,6 +27,7 @@ mod named;
 mod problem;
 mod process;
 mod properties;
+mod recurring;
 pub(crate) mod redaction;
 mod removed;
 mod security;

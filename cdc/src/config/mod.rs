@@ -19,12 +19,14 @@ mod kafka;
 mod kind;
 mod memory;
 mod recovery;
+mod recurring;
 mod rows;
 mod schedule;
 mod source;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod timetable;
 mod topic_creation;
 
 pub use debezium::{Autocreate, Converters, DebeziumOutbox};
@@ -32,6 +34,7 @@ pub use deployment::Deployment;
 pub use event_size::{DEFAULT_EVENT_BYTES, EVENT_BYTES_MAX, EVENT_OVERHEAD};
 pub use kafka::KafkaOptions;
 pub use recovery::RecoveryOptions;
+pub use recurring::{RecurringEvent, recurring_settings};
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
 pub use schedule::ScheduleOptions;

@@ -6,7 +6,7 @@ use pillion_settings::Kind::Text;
 use pillion_settings::{Parser, Setting, Table, field};
 
 use super::rows::within;
-use super::{ConfigError, ConnectorConfig};
+use super::{ConfigError, ConnectorConfig, RecurringEvent};
 use crate::catalog::is_named;
 use crate::postgres::TableName;
 
@@ -21,6 +21,8 @@ pub struct ScheduleOptions {
     pub is_optional: bool,
     /// Whether an isolated service owns the table, which is then reported and never queried.
     pub(crate) is_untrusted: bool,
+    /// The sections `[recurring.NAME]` whose runs go through `schedule.table`.
+    pub recurring: Vec<RecurringEvent>,
 }
 
 type Row = Setting<ScheduleOptions, ConfigError>;
@@ -48,6 +50,7 @@ impl Default for ScheduleOptions {
             poll_interval: Duration::ZERO,
             is_optional: false,
             is_untrusted: false,
+            recurring: Vec::new(),
         })
     }
 }

@@ -61,6 +61,11 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Whether the table has this column of the outbox, so that a release copies it.
+    pub(super) fn copies(&self, column: &str) -> bool {
+        self.values.contains(&identifier(column))
+    }
+
     async fn check_access(&self, client: &Client) -> Result<(), ScheduleError> {
         let (table, outbox) = (&self.table, self.outbox.name());
         let on_outbox = if self.outbox.row_filter() == "true" { "INSERT" } else { "INSERT, SELECT" };

@@ -8,10 +8,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::peers::PeerWaits;
 use super::plan::{Destination, Plan};
 use super::quiet::Quiet;
+use super::recurring::Recurring;
 use super::release::{self, Released, Rows};
-use super::{reason, report, unconfigured};
+use super::{connected, reason, report, unconfigured};
 use crate::backoff::Backoff;
-use crate::config::{ConnectorConfig, SourceMode};
+use crate::config::SourceMode;
 use crate::handle::Connector;
 use crate::postgres::profile::TIMERS;
 use crate::postgres::{Client, Control, TableName};
@@ -34,11 +35,13 @@ pub(crate) fn run(connector: &Connector) -> BoxFuture<'static, !> {
     let Some(table) = connector.schedule.table.clone() else { return Box::pin(unconfigured::watch(connector.clone())) };
     let first = Scheduler::new(table, connector.clone());
     connector.status.set_schedule(vec![first.status.clone()]);
-    Box::pin(run_all(connector.clone(), vec![first]))
+    let recurring = Recurring::new(connector);
+    connector.status.set_recurring(recurring.statuses());
+    Box::pin(run_all(connector.clone(), vec![first], recurring))
 }
 
 /// The tables take turns on one connection. The first is `schedule.table`, and the others are found by their comments.
-async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> ! {
+async fn run_all(connector: Connector, mut all: Vec<Scheduler>, mut recurring: Recurring) -> ! {
     let (mut connection, mut search_at, mut searched) = (None, Instant::now(), None);
     loop {
         for scheduler in &mut all {
@@ -47,6 +50,7 @@ async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> ! {
             }
         }
         connector.status.set_schedule(all.iter().map(|it| it.status.clone()).collect());
+        let recurring_at = all[0].send_recurring(&mut recurring, &mut connection).await;
         let may_differ = searched.is_none() || searched != all[0].quiet;
         if Instant::now() >= search_at && may_differ && connector.status.not_publishing().is_none() {
             let search = async {
@@ -65,14 +69,7 @@ async fn run_all(connector: Connector, mut all: Vec<Scheduler>) -> ! {
             }
             search_at = Instant::now() + SEARCH_INTERVAL;
         }
-        sleep_until(all.iter().map(Scheduler::due_at).min().unwrap_or(search_at)).await;
-    }
-}
-
-async fn connected(connection: Option<Control>, config: &ConnectorConfig) -> Result<Control, ScheduleError> {
-    match connection {
-        Some(control) if !control.client().is_closed() => Ok(control),
-        _ => Ok(Control::connect(&config.postgres).await?),
+        sleep_until(all.iter().map(Scheduler::due_at).chain(recurring_at).min().unwrap_or(search_at)).await;
     }
 }
 
@@ -139,6 +136,22 @@ impl Scheduler {
         } else {
             self.backoff = Backoff::default();
         }
+    }
+
+    /// Gives the recurring events their turn while this table's events are being released. Returns the time of the next turn.
+    async fn send_recurring(&mut self, recurring: &mut Recurring, connection: &mut Option<Control>) -> Option<Instant> {
+        if self.status.error.is_some() || self.connector.status.not_publishing().is_some() {
+            recurring.restart();
+            return None;
+        }
+        let plan = self.plan.as_ref().filter(|_| self.status.awaited_connector.is_none())?;
+        if recurring.check_at()? <= Instant::now() {
+            if recurring.take_turn(connection, &self.connector, plan).await {
+                (self.quiet, self.release_at) = (None, Instant::now());
+            }
+            self.connector.status.set_recurring(recurring.statuses());
+        }
+        recurring.check_at()
     }
 
     /// The connection is kept only after a success: the next one may reach another server.

@@ -72,6 +72,11 @@ pub(crate) fn given_up_prefix(slot: &str) -> String {
     format!("pillion: given up v1 in slot {slot}: ")
 }
 
+/// The start of the name of each note that has a recurring event's last run.
+pub(crate) fn recurring_prefix(slot: &str) -> String {
+    format!("pillion: recurring v1 in slot {slot}: ")
+}
+
 /// Notes that the event with this id is to become a dead letter if it cannot be published. Returns false if the login
 /// cannot write notes.
 pub(crate) async fn give_up(control: &Control, config: &ConnectorConfig, id: &str) -> Result<bool, ControlError> {

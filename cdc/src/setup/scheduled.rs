@@ -239,7 +239,7 @@ fn grant(table: &TableName, outbox: &TableName, role: &str) -> String {
   used regclass;
 BEGIN
   {require_marker}
-  GRANT SELECT, UPDATE, DELETE ON {} TO {grantee};
+  GRANT SELECT, INSERT, UPDATE, DELETE ON {} TO {grantee};
   GRANT INSERT ON {} TO {grantee};
   FOR used IN {}
   LOOP
@@ -253,5 +253,8 @@ END",
         require_marker = require_marker(table),
         grantee = identifier(role)
     );
-    format!("-- The privileges to move scheduled events into the outbox.\n{}", do_block(&body))
+    format!(
+        "-- The privileges to schedule recurring events, and to move scheduled events into the outbox.\n{}",
+        do_block(&body)
+    )
 }

@@ -50,12 +50,32 @@ impl ScheduleStatus {
     }
 }
 
+/// A recurring event. While the connector is not publishing, the values are the last known ones.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecurringStatus {
+    /// The name of its section.
+    pub name: String,
+    /// The event's type.
+    pub event_type: String,
+    /// The cron expression.
+    pub cron: String,
+    /// The name of its time zone.
+    pub time_zone: String,
+    /// The time of the first run that has not been sent, in milliseconds since 1970. `None` until it has been read.
+    pub next_run_ms: Option<i64>,
+    /// The reason why its runs cannot be sent.
+    pub error: Option<String>,
+    /// The explanation and the fix, if the last run is later than PostgreSQL's clock.
+    pub clock_warning: Option<String>,
+}
+
 /// The start of each reason that is only the connector's state.
 const CONNECTOR_STATE: &str = "the connector ";
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     latest: Mutex<Vec<ScheduleStatus>>,
+    recurring: Mutex<Vec<RecurringStatus>>,
     released: AtomicU64,
     baseline: AtomicU64,
     /// Whether the current session has published the changes that were waiting for it.
@@ -74,6 +94,10 @@ pub(crate) struct Peer {
 impl Status {
     pub(crate) fn set_schedule(&self, latest: Vec<ScheduleStatus>) {
         *self.shared.schedule.latest.lock() = latest;
+    }
+
+    pub(crate) fn set_recurring(&self, latest: Vec<RecurringStatus>) {
+        *self.shared.schedule.recurring.lock() = latest;
     }
 
     pub(crate) fn set_caught_up(&self, is_caught_up: bool) {
@@ -126,6 +150,11 @@ impl Status {
     /// The tables that [`schedule_status`] adds up, starting with `schedule.table`.
     pub fn schedule_tables(&self) -> Vec<ScheduleStatus> {
         self.shared.schedule.latest.lock().clone()
+    }
+
+    /// The connector's recurring events, in the order of their names.
+    pub fn recurring_events(&self) -> Vec<RecurringStatus> {
+        self.shared.schedule.recurring.lock().clone()
     }
 
     /// Makes the timers of the connector with `status` wait while the connector `name` catches up.

@@ -9,6 +9,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use pillion_cdc::recurring_settings;
 use pillion_cdc::subscription::subscription_settings;
 use pillion_settings::Change;
 use serde_json::{Value, json};
@@ -192,7 +193,8 @@ impl Keys {
         }
         let plain = config::keys().iter().map(|key| (key.name.to_owned(), part(key.part), key.description));
         let all = plain
-            .chain(subscription_settings().map(|key| (format!("subscription.NAME.{}", key.name), "subscription", key)));
+            .chain(subscription_settings().map(|key| (format!("subscription.NAME.{}", key.name), "subscription", key)))
+            .chain(recurring_settings().map(|key| (format!("recurring.NAME.{}", key.name), "recurring", key)));
         if self.json {
             let list = all.map(|(name, part, key)| {
                 json!({

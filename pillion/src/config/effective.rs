@@ -1,10 +1,10 @@
 //! Every key with the value in force, for `pillion config`.
 
 use pillion_cdc::subscription::subscription_settings;
-use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode};
+use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode, recurring_settings};
 
 use super::connectors::{Connector, NO_DATABASE};
-use super::layers::{Layers, Origin, Said, Setting};
+use super::layers::{Layers, Origin, Said, Setting, Settings};
 use super::problem::ConfigurationError;
 use super::redaction::{HIDDEN, masked, without_salt};
 use super::subscriptions::Subscription;
@@ -31,7 +31,7 @@ pub(crate) struct EffectiveSetting {
 /// # Errors
 /// Every problem at once.
 pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, ConfigurationError> {
-    let Said { plain, named, subscriptions, of_broker, .. } = layers.said();
+    let Said { plain, named, subscriptions, recurring, of_broker, .. } = layers.said();
     let (process, mut layers) = (super::Process::of(&layers), layers);
     layers.add_default(keys::POSTGRES_URL, NO_DATABASE);
     layers.close_by_default();
@@ -85,7 +85,17 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
             effective.push(EffectiveSetting { key, value, origin: origin_of(setting) });
         }
     }
+    effective.extend(recurring.iter().flat_map(|(name, own)| of_recurring_event(name, own)));
     Ok(effective)
+}
+
+fn of_recurring_event(name: &str, own: &Settings) -> impl Iterator<Item = EffectiveSetting> {
+    recurring_settings().map(move |row| {
+        let setting = own.get(row.name);
+        let default = if row.name == "key" { Some(name) } else { row.default_value() };
+        let value = shown(row.name, setting, None).or(default.map(str::to_owned));
+        EffectiveSetting { key: format!("recurring.{name}.{}", row.name), value, origin: origin_of(setting) }
+    })
 }
 
 fn origin_of(setting: Option<&Setting>) -> Origin {

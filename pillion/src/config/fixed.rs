@@ -20,11 +20,12 @@ impl FixedSettings {
             Some((_, Part::Connector)) => parts.connector,
             Some((_, Part::Process)) => key != keys::LOG_LEVEL,
             Some((_, Part::Broker)) => parts.broker && key == keys::CLUSTER_POSTGRES,
-            // A key that only subscriptions have.
+            // A key that only subscriptions or recurring events have.
             None => parts.connector,
         };
         let named = said.named.iter().map(|(name, settings)| (format!("connector.{name}."), settings));
         let named = named.chain(said.subscriptions.iter().map(|(name, own)| (format!("subscription.{name}."), own)));
+        let named = named.chain(said.recurring.iter().map(|(name, own)| (format!("recurring.{name}."), own)));
         let mut fixed = BTreeSet::new();
         for (prefix, settings) in named.chain([(String::new(), &said.plain)]) {
             for (key, setting) in settings.iter().filter(|(key, _)| is_fixed(key)) {

@@ -18,7 +18,8 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::redaction::{self, Secrets};
 use super::{
-    closed, connectors, debezium, derived, kafka, lists, properties, removed, security, subscriptions, values,
+    closed, connectors, debezium, derived, kafka, lists, properties, recurring, removed, security, subscriptions,
+    values,
 };
 use crate::local_login::LocalLogin;
 
@@ -75,6 +76,8 @@ pub(super) struct Said {
     pub(super) named: Named,
     /// The keys of each subscription.
     pub(super) subscriptions: Named,
+    /// The keys of each recurring event.
+    pub(super) recurring: Named,
     /// The broker's values of the TLS and SASL keys that connectors have too.
     pub(super) of_broker: Settings,
     /// Whether Kafka's settings secure a controller's listener.
@@ -176,6 +179,10 @@ impl Layers {
         for (name, value) in table {
             let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
             match value {
+                Value::Table(table) if recurring::is_payload(&key) => match recurring::json_of(table) {
+                    Ok(json) => self.add_expanded(key, json, origin),
+                    Err(reason) => self.problems.push(format!("{key} ({origin}): {reason}")),
+                },
                 Value::Table(table) => {
                     if prefix == "connector" && named::is_name(name) {
                         // A connector may inherit everything.
@@ -183,6 +190,9 @@ impl Layers {
                     }
                     if prefix == "subscription" && named::is_name(name) {
                         self.said.subscriptions.entry(name.clone()).or_default();
+                    }
+                    if prefix == "recurring" && named::is_name(name) {
+                        self.said.recurring.entry(name.clone()).or_default();
                     }
                     self.add_table(&key, table, origin);
                 }
@@ -240,7 +250,7 @@ impl Layers {
         let (key, origin) = (key.trim(), Origin::Flag(set_flag(key.trim(), !value.is_empty())));
         let part = match named::split(key) {
             Some(_) => Some(Part::Connector),
-            None if subscriptions::find(key).is_some() => Some(Part::Connector),
+            None if subscriptions::find(key).is_some() || recurring::find(key).is_some() => Some(Part::Connector),
             None if keys::listeners::is_shared(key) => None,
             None => keys::find(key).map(|(_, part)| part),
         };
@@ -255,6 +265,7 @@ impl Layers {
 
     /// Leaves one connector only: what `connector.<name>` says and inherits takes the place of the plain keys.
     pub(crate) fn select(&mut self, name: &str) {
+        recurring::select(&mut self.said, name, &mut self.problems);
         match self.said.named.remove(name) {
             Some(mut own) => {
                 self.selected = own.extract_if(.., |key, _| keys::listeners::is_shared(key)).collect();
@@ -303,8 +314,8 @@ impl Layers {
 
     /// Whether no layer has a setting.
     pub(crate) fn is_empty(&self) -> bool {
-        let Said { plain, named, subscriptions, of_broker, .. } = &self.said;
-        plain.is_empty() && named.is_empty() && subscriptions.is_empty() && of_broker.is_empty()
+        let Said { plain, named, subscriptions, recurring, of_broker, .. } = &self.said;
+        plain.is_empty() && of_broker.is_empty() && [named, subscriptions, recurring].iter().all(|all| all.is_empty())
     }
 
     fn add(&mut self, key: &str, value: String, origin: Origin) {
@@ -332,6 +343,13 @@ impl Layers {
                     Err(reason) => reason,
                 }
             }
+            (None, None) if let Some(found) = recurring::find(key) => match found {
+                Ok((name, own)) => {
+                    self.said.recurring.entry(name.to_owned()).or_default().insert(own, Setting { value, origin });
+                    return;
+                }
+                Err(reason) => reason,
+            },
             (None, None) => match kafka::explanation(key, &value) {
                 Some(reason) => reason.to_owned(),
                 None => format!("unknown key; {}", keys::suggestion(key)),

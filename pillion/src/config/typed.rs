@@ -79,7 +79,7 @@ impl Configuration {
         let context = layers.listener_context();
         let (said, problems, warnings) = layers.into_parts();
         let fixed = FixedSettings::of(&said, parts);
-        let Said { plain, named, subscriptions, of_broker, has_secured_controller } = said;
+        let Said { plain, named, subscriptions, recurring, of_broker, has_secured_controller } = said;
         let mut reader = Reader { settings: plain, problems, warnings };
         let default_logins = parts.broker.then(|| closed::apply(&mut reader.settings, context, &mut reader.problems));
         let mut broker = parts.broker.then(|| reader.broker());
@@ -107,6 +107,9 @@ impl Configuration {
             ),
             false => Default::default(),
         };
+        if parts.connector {
+            super::recurring::assign(&recurring, plain, &named, &mut connectors, problems);
+        }
         let declared = plain.get("declared.topics").and_then(|list| pillion_broker::parse_declared_topics(&list.value));
         for topic in declared.iter().flatten() {
             for connector in &mut connectors {

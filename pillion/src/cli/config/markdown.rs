@@ -1,7 +1,7 @@
 //! docs/configuration.md, written from `page.md` and the tables of settings.
 
-use pillion_cdc::ConnectorConfig;
 use pillion_cdc::subscription::subscription_settings;
+use pillion_cdc::{ConnectorConfig, recurring_settings};
 use pillion_settings::Description;
 
 use crate::config;
@@ -21,7 +21,8 @@ fn settings() -> impl Iterator<Item = (&'static str, &'static Description)> {
     let plain = config::keys().iter().map(|key| {
         (if ConnectorConfig::is_table_option(key.name) { "tables" } else { super::part(key.part) }, key.description)
     });
-    plain.chain(subscription_settings().map(|setting| ("subscription", setting)))
+    let subscriptions = subscription_settings().map(|setting| ("subscription", setting));
+    plain.chain(subscriptions).chain(recurring_settings().map(|setting| ("recurring", setting)))
 }
 
 /// The line of [`PAGE`] that lists a setting.

@@ -101,7 +101,8 @@ fn is_service_link(name: &str) -> bool {
 /// Whether an unknown variable was probably meant as a setting: it is close to one, or starts with the same word.
 pub(crate) fn resembles_setting(name: &str) -> bool {
     let name = name.to_uppercase();
-    let others = OTHER_VARIABLES.into_iter().chain(["PILLION_CONNECTOR", "PILLION_SUBSCRIPTION", "PILLION_LISTENER"]);
+    let sections = ["PILLION_CONNECTOR", "PILLION_SUBSCRIPTION", "PILLION_RECURRING", "PILLION_LISTENER"];
+    let others = OTHER_VARIABLES.into_iter().chain(sections);
     let word = name.split(|it: char| !it.is_ascii_alphanumeric()).nth(1).unwrap_or_default();
     let is_close = |known: &str| strsim::osa_distance(known, word) <= usize::from(known.len() > 5);
     let mut all = environment_names().map(|(known, _)| known).chain(others.map(str::to_owned));

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use super::{Layers, Origin, Setting};
 use crate::config::kafka::environment::{OWN_DATA_DIRECTORY, Variables};
 use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, Variable};
-use crate::config::{redaction, removed, security, subscriptions};
+use crate::config::{recurring, redaction, removed, security, subscriptions};
 
 /// The configuration file of the default command of pillion's image.
 const IMAGE_FILE: &str = "/etc/pillion/pillion.toml";
@@ -38,6 +38,7 @@ impl Layers {
                 Variable::Key(key) => self.add(key, value, Origin::Environment(name)),
                 Variable::Named(connector, key) => self.add_named(connector, key, value, Origin::Environment(name)),
                 _ if let Some(key) = subscriptions::variable(&name) => self.add(&key, value, Origin::Environment(name)),
+                _ if let Some(key) = recurring::variable(&name) => self.add(&key, value, Origin::Environment(name)),
                 _ if let Some(key) = removed::key_of_variable(&name) => self.add(key, value, Origin::Environment(name)),
                 Variable::Ignored => {}
                 Variable::Unknown if !keys::resembles_setting(&name) => {

@@ -35,6 +35,7 @@ impl Layers {
         for (_, settings) in self.sections() {
             settings.retain(|key, setting| is_needed(key) || unset(setting).is_none());
         }
+        self.said.recurring.retain(|_, own| own.iter().all(|(key, it)| is_needed(key) || unset(it).is_none()));
     }
 
     /// Lets a command that neither takes nor reads backups run without their destination and its credentials.
