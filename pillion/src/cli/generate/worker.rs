@@ -14,7 +14,7 @@ use crate::cli::text::escaped;
 #[command(after_help = "\
 Examples:
   pillion generate worker python               events.py
-  pillion generate worker django shop          shop/management/commands/handle_events.py
+  pillion generate worker django shop          shop/management/commands/handle_events.py and _events.py
   pillion generate worker node src             src/worker.mjs, and its types in src/worker.d.mts
   pillion generate worker go internal          internal/events/events.go
   pillion generate worker java src/main/java   src/main/java/pillion/Events.java
@@ -34,7 +34,7 @@ pub(super) struct Worker {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Language {
-    /// With psycopg 3
+    /// With psycopg 3 or SQLAlchemy
     Python,
     /// As a management command
     Django,
@@ -52,9 +52,14 @@ impl Language {
     fn files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Python => &[("events.py", include_str!("../../../../workers/python/events.py"))],
-            Self::Django => {
-                &[("management/commands/handle_events.py", include_str!("../../../../workers/django/handle_events.py"))]
-            }
+            // Django does not take a module with a leading underscore for a command.
+            Self::Django => &[
+                ("management/commands/_events.py", include_str!("../../../../workers/python/events.py")),
+                (
+                    "management/commands/handle_events.py",
+                    include_str!("../../../../workers/django/commands/handle_events.py"),
+                ),
+            ],
             Self::Node => &[
                 ("worker.mjs", include_str!("../../../../workers/node/worker.mjs")),
                 ("worker.d.mts", include_str!("../../../../workers/node/worker.d.mts")),

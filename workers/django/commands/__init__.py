@@ -1,0 +1,1 @@
+"""The files of a Django app's folder `management/commands`."""
