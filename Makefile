@@ -285,9 +285,9 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(cargo-debug) test --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-workers: ## Run one list of cases against the workers for Python, Django, Node.js, Go and Java; fetches their libraries; ONLY=go
+test-workers: test-needs ## Run one list of cases against the workers for Python, Django, Node.js, Go and Java, with their ORMs, directly and through PgBouncer; fetches their libraries; ONLY=go
 	$(build-debug)
-	$(cargo-debug) test --test subscriptions -- --ignored workers::the_$(ONLY)
+	python3 -B tests/workers/run.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/workers/sending.py $(BUILD)/debug/pillion $(ONLY)
 

@@ -7,7 +7,9 @@ import json
 import os
 import re
 import sys
+import threading
 import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -31,8 +33,30 @@ CREATE TRIGGER early BEFORE INSERT ON pillion.outbox FOR EACH ROW
 CREATE CONSTRAINT TRIGGER late AFTER INSERT ON pillion.outbox INITIALLY DEFERRED FOR EACH ROW
   WHEN (NEW.aggregatetype = 'invoice' AND NEW.aggregateid = 'commit fails') EXECUTE FUNCTION refuse();
 """
+CONVENTIONS = ["messaging.system", "messaging.operation.name", "pillion.outbox.event_type", "pillion.outcome"]
 IDLE_SECONDS = 5
 WITH_VARIABLES = ["sh", "-c", '. ./.pillion-dev/env && exec "$@"', "sh"]
+
+
+class MetricsReceiver(BaseHTTPRequestHandler):
+    """Keeps the bodies of OTLP exports, in which protobuf leaves names and texts readable."""
+
+    bodies = b""
+
+    def do_POST(self):
+        if length := self.headers["Content-Length"]:
+            body = self.rfile.read(int(length))
+        else:
+            body = b""
+            while size := int(self.rfile.readline(), 16):
+                body += self.rfile.read(size + 2)[:-2]
+        MetricsReceiver.bodies += body
+        self.send_response(200)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
 
 
 def expect(description, found, expected):
@@ -81,6 +105,8 @@ def check_spans(console):
     span = span_named(console, trace, "process OrderPlaced")
     delivery = span_named(console, trace, "deliver outbox.event.order")
     expect("the span", [span["kind"], span["parentSpanId"], span["isError"]], ["consumer", delivery["spanId"], False])
+    for text in [*CONVENTIONS, "messaging.message.id", "handled"]:
+        expect(f"{text} among the span's attributes", text in json.dumps(span["attributes"]), True)
     expected = {"traceparent": f"00-{trace}-{span['spanId']}-01", "tracestate": "a=b", "baggage": "tenant=blue"}
     expect("the reply's context", reply_context("succeeds"), expected)
     is_shared = sql("SELECT shared = tracingspancontext FROM pillion.outbox WHERE type = 'InvoiceCreated'")
@@ -91,6 +117,7 @@ def check_spans(console):
         trace = send(key)
         span = span_named(console, trace, "process OrderPlaced")
         is_recorded = "the invoice is refused" in json.dumps(span["events"])
+        is_recorded &= "error.type" in json.dumps(span["attributes"])
         expect(f"the status and the exception when the {key}", [span["isError"], is_recorded], [True, True])
         traces.add(trace)
     sql("DROP FUNCTION refuse CASCADE")
@@ -126,6 +153,12 @@ def check_silence(console, expected_traces):
     expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
 
 
+def check_metrics():
+    texts = ["messaging.process.duration", "messaging.client.consumed.messages", *CONVENTIONS]
+    for text in [*texts, "OrderPlaced", "handled", "failed", "error.type"]:
+        wait_for(f"{text} in the metrics", lambda text=text: text.encode() in MetricsReceiver.bodies, 30)
+
+
 def check_untyped_event(pillion):
     script = 'exec "$0" produce outbox.event.order --bootstrap "$KAFKA_BOOTSTRAP_SERVERS"'
     run([*WITH_VARIABLES, "sh", "-c", script, pillion], text="{}\n")
@@ -144,11 +177,19 @@ def check(pillion, name, folder):
         console = re.search(r"^Console +(\S+)", running.log.read_text(), re.MULTILINE)[1]
         sql(FAULTS)
         variables = {"OTEL_SERVICE_NAME": "worker", "OTEL_BSP_SCHEDULE_DELAY": "100"}
-        with Program(name, WITH_VARIABLES + command, folder / "worker.log", variables):
+        variables |= {"OTEL_METRIC_EXPORT_INTERVAL": "1000", "OTEL_METRIC_EXPORT_TIMEOUT": "1000"}
+        receiver = ThreadingHTTPServer(("127.0.0.1", 0), MetricsReceiver)
+        MetricsReceiver.bodies = b""
+        threading.Thread(target=receiver.serve_forever, daemon=True).start()
+        endpoint = f"OTEL_EXPORTER_OTLP_METRICS_ENDPOINT=http://127.0.0.1:{receiver.server_port}/v1/metrics"
+        command = [*WITH_VARIABLES, "env", "OTEL_METRICS_EXPORTER=otlp", endpoint, *command]
+        with receiver, Program(name, command, folder / "worker.log", variables):
             check_silence(console, check_spans(console))
+            check_metrics()
+            receiver.shutdown()
             check_untyped_event(pillion)
     os.chdir(ROOT)
-    print(f"{name}: handles events in their traces, records failures, and exports nothing else", flush=True)
+    print(f"{name}: handles events in their traces, records failures and metrics, and exports no other spans", flush=True)
 
 
 if __name__ == "__main__":

@@ -19,10 +19,11 @@ from harness import Failed, Postgres, run, scratch_folder
 PROGRAMS = {
     "python": (
         "send.py",
-        ["psycopg pool", "psycopg2", "sqlalchemy async", "sqlalchemy connection", "sqlalchemy session"],
+        ["asyncpg", "psycopg async", "psycopg pool", "psycopg2"]
+        + ["sqlalchemy async", "sqlalchemy connection", "sqlalchemy run_sync", "sqlalchemy session"],
     ),
     "django": ("django_tests.py", []),
-    "node": ("send.mjs", ["pg pool", "prisma", "typeorm"]),
+    "node": ("send.mjs", ["drizzle", "pg pool", "prisma", "typeorm"]),
     "go": ("send.go", ["database/sql", "gorm", "pgxpool"]),
     "java": ("Send.java", ["jdbc"]),
 }

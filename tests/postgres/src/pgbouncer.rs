@@ -57,12 +57,6 @@ impl PgBouncer {
         Ok(connect(self.port(), "pgbouncer").await?.batch_execute("RELOAD").await?)
     }
 
-    /// The number of open client connections, including the one that counts them.
-    pub async fn client_count(&self) -> Result<usize> {
-        let messages = connect(self.port(), "pgbouncer").await?.simple_query("SHOW CLIENTS").await?;
-        Ok(messages.iter().filter(|message| matches!(message, tokio_postgres::SimpleQueryMessage::Row(_))).count())
-    }
-
     /// The log since the start.
     pub fn log(&self) -> String {
         fs::read_to_string(self.directory.path().join("pgbouncer.log")).unwrap_or_default()

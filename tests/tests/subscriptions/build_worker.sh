@@ -29,7 +29,7 @@ python | django)
     flock 9
     [[ -x $venv/bin/pip ]] || python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
-      ${libraries:+"SQLAlchemy[asyncio]==2.1.11" asyncpg psycopg2-binary} \
+      ${libraries:+"SQLAlchemy[asyncio]==2.1.11" asyncpg psycopg2-binary pydantic} \
       --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary,pool]' >&2
   ) 9>"$built/lock"
   words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$file")
@@ -40,12 +40,12 @@ node)
     cp "$examples"/polyglot-saga/inventory/package.json .
     cp "$examples"/polyglot-saga/inventory/service.mjs inventory.mjs
     "${install[@]}" @types/pg@8 @types/node@26 typescript@7 >&2
-    node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext worker.mjs worker.d.mts inventory.mjs "$file" >&2
+    node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext --target esnext worker.mjs worker.d.mts inventory.mjs "$file" >&2
     words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$file")
   elif [[ -n $libraries ]]; then
-    cp "$examples"/outbox/prisma/{package.json,prisma.config.mjs} .
-    "${install[@]}" pg@8.23.1 typeorm@1 >&2
-    DATABASE_URL=postgresql://unused node_modules/.bin/prisma generate >&2
+    "${install[@]}" pg@8.23.1 typeorm@1 drizzle-orm@0.45.4 {prisma,@prisma/client,@prisma/adapter-pg}@7.10.1 >&2
+    # Generating a client does not need the schema engine, which Prisma would download.
+    PRISMA_SCHEMA_ENGINE_BINARY=$(type -P false) CHECKPOINT_DISABLE=1 node_modules/.bin/prisma generate >&2
     words=(node "$file")
   else
     "${install[@]}" pg@8.23.1 >&2

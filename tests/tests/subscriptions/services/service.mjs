@@ -1,49 +1,134 @@
 // The test service for Node.js. README.md describes it.
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { cancel, emit, schedule, serve, start } from "./worker.mjs";
+import pg from "pg";
+import { Discard, RetryAfter, batch, cancel, emit, schedule, serve, start } from "./worker.mjs";
 
-const { CONCURRENCY = "1", TIME_LIMIT = "60", EMBEDDED_URL, RELEASE_FILE = "" } = process.env;
+const { LIBRARY = "pg", CONCURRENCY = "1", TIME_LIMIT = "60", BATCH_SIZE = "10", GIVEN_UP } = process.env;
+const { CONNECT_SQL, ISOLATION, DATABASE_URL, EMBEDDED_URL, RELEASE_FILE = "" } = process.env;
+const VALUES = "INSERT INTO stored VALUES ($1, $2, $3, $4, $5)";
+
+/**
+ * Only the services that use a library install it.
+ * @type {(name: string) => Promise<any>}
+ */
+const load = (name) => import(name);
+
+/** @typedef {{ orm?: (pool: pg.Pool) => any, sql(db: any, text: string): Promise<unknown>, store(db: any, row: any[]): Promise<unknown>, inner(db: any, work: (tx: any) => Promise<void>): Promise<unknown> }} Library */
+/** @type {Record<string, () => Promise<Library>>} */
+const libraries = {
+  pg: async () => ({
+    sql: (db, text) => db.query(text),
+    store: (db, row) => db.query(VALUES, row),
+    async inner(db, work) {
+      await db.query("BEGIN");
+      try {
+        await work(db);
+        await db.query("COMMIT");
+      } catch (error) {
+        await db.query("ROLLBACK");
+        throw error;
+      }
+    },
+  }),
+  async drizzle() {
+    const { drizzle } = await load("drizzle-orm/node-postgres");
+    const { pgTable, text, date, timestamp, jsonb } = await load("drizzle-orm/pg-core");
+    const stored = pgTable("stored", { caller: text(), dueOn: date({ mode: "date" }), dueAt: timestamp(), note: text(), details: jsonb() });
+    return {
+      orm: (pool) => drizzle(pool, { schema: { stored }, casing: "snake_case" }),
+      sql: (db, statement) => db.execute(statement),
+      store: (db, [caller, dueOn, dueAt, note, details]) => db.insert(stored).values({ caller, dueOn, dueAt, note, details }),
+      inner: (db, work) => db.transaction(work),
+    };
+  },
+  async prisma() {
+    const [{ PrismaPg }, { PrismaClient }] = await Promise.all([load("@prisma/adapter-pg"), load("@prisma/client")]);
+    return {
+      orm: (pool) => new PrismaClient({ adapter: new PrismaPg(pool) }),
+      sql: (db, text) => db.$executeRawUnsafe(text),
+      store: (db, [caller, due_on, due_at, note, details]) => db.stored.create({ data: { caller, due_on, due_at, note, details } }),
+      inner: (db, work) => db.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
+    };
+  },
+};
+const library = await libraries[LIBRARY]();
+
+const pool = new pg.Pool({
+  connectionString: EMBEDDED_URL ?? DATABASE_URL,
+  allowExitOnIdle: true,
+  onConnect: (client) => client.query(ISOLATION ? `SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL ${ISOLATION}` : ""),
+});
+pool.on("error", () => {});
+pool.on("connect", (client) => CONNECT_SQL && client.query(CONNECT_SQL));
 
 async function waitForRelease() {
   while (!existsSync(RELEASE_FILE)) await sleep(50);
 }
 
-/** @type {(db: import("pg").Client, event: import("./worker.mjs").Event) => Promise<void>} */
-const reply = (db, event) => emit(db, "invoice", event.key, "InvoiceCreated", JSON.parse(event.payload ?? "null"));
-
-/** @type {import("./worker.mjs").Handlers} */
-const handlers = {
-  async OrderPlaced(db, event, ...further) {
-    if (further.length > 0 || !event.signal) throw new Error("a handler gets two arguments, and the event has a signal");
-    if (event.key === "1") throw new Error("a\0b");
-    if (event.key === "2") return db.query("SELECT 1 / 0").catch(() => {});
-    return reply(db, event);
+/** @type {Record<string, (db: any, step: any, event: import("./worker.mjs").Event) => unknown>} */
+const steps = {
+  sql: (db, { text }) => library.sql(db, text),
+  inner: (db, step, event) => library.inner(db, (tx) => run(tx, step.steps, event)),
+  try: (db, step, event) => run(db, step.steps, event).catch(() => {}),
+  fail: () => Promise.reject(new Error("a\0b")),
+  commit: (db) => library.sql(db, "COMMIT"),
+  rollback: (db) => library.sql(db, "ROLLBACK"),
+  later: (_, { seconds, wholeType }) => Promise.reject(new RetryAfter({ seconds, wholeType })),
+  never: (_, { reason }) => Promise.reject(new Discard(reason)),
+  late(db, { text }) {
+    setTimeout(() => library.sql(db, text).then(() => console.error("accepted"), () => console.error("refused")), 300);
   },
-  async Hang(db, event) {
-    await reply(db, event);
+  async hang(db, { text }, { signal }) {
     await waitForRelease();
-    await reply(db, event).catch(() => {});
-    console.error("released");
+    await library.sql(db, text).catch(() => {});
+    if (signal?.aborted) console.error("released");
   },
-  async Block(db, event) {
-    await reply(db, event);
-    await db.query("SELECT pg_sleep(3600)");
+  freeze() {
+    while (!existsSync(RELEASE_FILE));
   },
-  async Remind(db, { key }) {
-    await schedule(db, "reminder", key, "Kept", { a: 1 }, new Date(Date.now() + 3_600_000));
+  block: (_, { seconds }) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, seconds * 1000),
+  async values(db) {
+    const due = new Date("2027-03-01T00:00:00+01:00");
+    await library.store(library.orm?.(pool) ?? pool, ["service", due, due, "paid", { total: 30 }]);
+    await library.store(db, ["handler", due, due, "paid", { total: 30 }]);
+  },
+  send: (db, _, event) =>
+    emit(db, "invoice", 42, "Sent", { id: "00000000-0000-0000-0000-000000000007", total: 9.9, at: event.sentAt, count: 1n, cut: "😀"[0] }),
+  async remind(db, _, { key }) {
+    await schedule(db, "reminder", key, "Kept", { a: 1 }, new Date(Date.now() + 3_600_000), { newTrace: true });
     await schedule(db, "reminder", key, "Cancelled", {}, "1 hour");
     await emit(db, "invoice", key, "Reminded", [await cancel(db, "reminder", key, "Cancelled"), await cancel(db, "reminder", key, "Cancelled")]);
   },
-  Freeze() {
-    while (!existsSync(RELEASE_FILE));
-  },
-  Nothing() {},
 };
 
-const options = { concurrency: Number(CONCURRENCY), timeLimitMs: 1000 * Number(TIME_LIMIT) };
+/** @type {(db: any, list: any[], event: import("./worker.mjs").Event) => Promise<void>} */
+async function run(db, list, event) {
+  for (const step of list) {
+    if (!(step.once && event.attempts)) await steps[step.do](db, step, event);
+  }
+}
+
+/** @type {import("./worker.mjs").Handlers<{ Run: { steps: any[] }, Batch: { steps: any[] }, OrderPlaced: unknown }, any>} */
+const handlers = {
+  Run: (db, event) => run(db, event.data.steps, event),
+  Batch: batch(
+    async (db, events) => {
+      for (const event of events) await run(db, event.data.steps, event);
+    },
+    { size: Number(BATCH_SIZE) },
+  ),
+  OrderPlaced: (db, event) => emit(db, "invoice", event.key, "InvoiceCreated", event.data),
+};
+
+const options = {
+  ...(library.orm ? { pool, orm: library.orm } : { url: EMBEDDED_URL }),
+  concurrency: Number(CONCURRENCY),
+  timeLimitMs: 1000 * Number(TIME_LIMIT),
+  givenUp: GIVEN_UP ? [GIVEN_UP] : [],
+};
 if (EMBEDDED_URL) {
-  const worker = await start(handlers, { url: EMBEDDED_URL, schema: "public", ...options });
+  const worker = await start(handlers, { schema: "public", ...options });
   await waitForRelease();
   await worker.stop();
   console.error("stopped");
