@@ -1,7 +1,7 @@
 // Event types: the services that handle each one, and its events that are set aside or ignored.
 
 import { Table, breakable, setChildren, tag } from "./dom.js";
-import { count } from "./format.js";
+import { count, duration } from "./format.js";
 
 const STATES = {
   handled: ["handled", "good"],
@@ -14,12 +14,14 @@ const STATES = {
 const NAMED_SERVICES_MAX = 3;
 
 const typeName = ({ name }) => breakable(name || "(other types)");
+const stateTag = ({ state, pausedForMs }) =>
+  (state === "handled" && pausedForMs ? tag(`paused for ${duration(pausedForMs / 1000)}`, "warn") : tag(...(STATES[state] ?? [state])));
 
 // The types of one subscription.
 export function typeTable() {
   return new Table([
     { title: "Type", node: typeName },
-    { title: "State", class: "words", update: (cell, type) => setChildren(cell, [tag(...(STATES[type.state] ?? [type.state]))]) },
+    { title: "State", class: "words", update: (cell, type) => setChildren(cell, [stateTag(type)]) },
     { title: "Set aside", class: "number", text: (type) => count(type.setAside) },
     { title: "Ignored", class: "number", text: (type) => count(type.ignored) },
   ], { key: (type) => type.name, label: "Event types", empty: "No worker has requested a type." });

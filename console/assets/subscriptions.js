@@ -64,7 +64,7 @@ export function subscription(name, { allowEventActions }) {
     tiles.set("State", state, "", tone);
     tiles.set("Delivered", count(seen.delivered), `${several(seen.duplicates, "duplicate")} skipped`);
     tiles.set("Pending", count(seen.pending), seen.inTopics ? `and ${count(seen.inTopics)} in the topics` : `limit ${count(seen.pendingMax)}`);
-    tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");
+    tiles.set("Failing", count(seen.failing), seen.postponed ? `and ${count(seen.postponed)} postponed` : "", seen.failing ? "bad" : "");
     setChildren(source, [facts([["Topics", seen.topics?.join(", ")], ["Topic pattern", seen.topicsPattern], ["Database", seen.database],
       ["Table", seen.table], ["Lag", link(seen.group, "group", seen.group)]])]);
     typeSection.hidden = !seen.types?.length;
@@ -77,7 +77,7 @@ export function subscription(name, { allowEventActions }) {
     showFailing(listed.map((event) => ({ key: event.seq, event })));
     more.hidden = seen.failing <= listed.length;
     setChildren(more, [`Showing the ${listed.length} with the longest backlogs. For more, run `, command(`pillion subscription failing ${operand(name)}`)]);
-    if (!events.hidden) await pending.update(`${seen.pending} ${seen.failing}`);
+    if (!events.hidden) await pending.update(`${seen.pending} ${seen.failing} ${seen.postponed}`);
   }
   return { title: name, element, update, every: 2_000 };
 }
@@ -90,7 +90,7 @@ const eventFacts = (event) => facts([
 ]);
 
 const actions = (event, send) => send && h("div", { class: "actions" },
-  event.attempts > 0 && button("Retry", () => openRetryForm(send, event)), button("Discard", () => openDiscardForm(send, event)));
+  (event.isFailing || (event.postponedForMs > 0 && event.retryInMs > 0)) && button("Retry", () => openRetryForm(send, event)), button("Discard", () => openDiscardForm(send, event)));
 
 function failingEvent(first, send) {
   const progress = h("span");
@@ -104,9 +104,10 @@ function failingEvent(first, send) {
   return { element, update };
 }
 
-function pendingState({ attempts, blockedBy }) {
-  if (attempts > 0) return tag("failing", "bad");
-  return blockedBy == null ? tag("pending") : tag("blocked", "warn");
+function pendingState({ isFailing, blockedBy, postponedForMs }) {
+  if (isFailing) return tag("failing", "bad");
+  if (blockedBy != null) return tag("blocked", "warn");
+  return tag(postponedForMs > 0 ? `postponed for ${age(postponedForMs)}` : "pending");
 }
 
 function pendingTable(send) {
@@ -124,7 +125,7 @@ function pendingTable(send) {
 }
 
 function openRetryForm(send, event) {
-  const content = [h("p", {}, "This ends the backoff and wakes the workers."), event && eventFacts(event)];
+  const content = [h("p", {}, "This ends the delay and wakes the workers."), event && eventFacts(event)];
   openForm({ title: event ? "Retry this event" : "Retry all failing events", content, action: "Retry now", submit: () => send("retry", event?.seq) });
 }
 

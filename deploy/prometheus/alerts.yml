@@ -245,7 +245,7 @@ groups:
           summary: "Subscription {{ $labels.subscription }} has {{ $value }} failing events"
           description: "Each holds up its key. The web console and `pillion subscription failing` show the keys and errors."
       - alert: PillionEventsUnhandled
-        expr: pillion_subscription_oldest_pending_seconds > 300
+        expr: pillion_subscription_oldest_due_seconds > 300
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -49,6 +49,8 @@ pub struct EventType {
     pub waiting_ms: Option<u64>,
     /// The number of its events that were ignored within `deduplicate.retention.ms`, and not redelivered.
     pub ignored: u64,
+    /// The rest of the pause that a handler has asked for.
+    pub paused_for_ms: Option<u64>,
 }
 
 /// A service's treatment of an event type.
@@ -114,6 +116,7 @@ impl EventTypes {
                 'setAside', CASE WHEN is_set_aside THEN greatest(skipped, 0) ELSE 0 END,
                 'ignored', CASE WHEN is_set_aside THEN 0 ELSE greatest(skipped, 0) END,
                 'setAsideMs', CASE WHEN is_set_aside THEN abs(extract(epoch FROM now() - first_skipped_at) * 1000)::bigint END,
+                'pausedForMs', CASE WHEN paused_until > now() THEN (extract(epoch FROM paused_until - now()) * 1000)::bigint END,
                 'waitingKeys', waiting.keys, 'waitingMs', abs(extract(epoch FROM now() - waiting.since) * 1000)::bigint)
              FROM {table_types}, LATERAL (SELECT {is_set_aside} AS is_set_aside) s,
                 LATERAL (SELECT CASE WHEN is_given_up THEN 'ignored-by-command'

@@ -59,6 +59,16 @@
 
 {unreported} = 'its transaction was rolled back without a reason: the worker may have crashed, or ignored an SQL error'
 
+-- Whether the last attempt at a row `e` has failed. An index serves this condition.
+{is_failing} = (e.retry_at IS NOT NULL AND e.attempts > 0 AND e.error IS NOT NULL)
+
+-- Whether a handler has asked for the delay of a row `e`, and it has not ended. An index serves this condition.
+{is_postponed} = (e.retry_at > now() AND e.retry_at < {never} AND e.error IS NULL)
+
+-- The end of the last delay that a handler has asked for, for a row `e` or for its type. It can be past, or null.
+{resume_time} = greatest(CASE WHEN e.error IS NULL AND e.retry_at BETWEEN 'epoch' AND {never} THEN nullif(e.retry_at, {never}) END,
+        (SELECT t.paused_until FROM {table_types} t WHERE t.name = {type_name}))
+
 -- Some drivers cannot read an infinite time.
 {never} = timestamptz '9999-01-01 00:00+00'
 

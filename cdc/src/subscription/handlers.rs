@@ -23,7 +23,7 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// The oldest transaction that may hold any event, or one that meets an SQL condition.
+    /// The oldest transaction that may hold any event, or one whose row `e` meets an SQL condition.
     pub(super) async fn find(database: &Database<'_>, condition: Option<&str>) -> Result<Option<Self>> {
         let table = database.name("");
         let touched = database.sql("{table_touched}({table_ready_types}())");
@@ -32,7 +32,7 @@ impl Holder {
             "WITH locks AS MATERIALIZED (TABLE pg_locks), taken AS (
                 SELECT l.pid, min(seq) FILTER (WHERE {condition}) AS seq FROM {table} e
                 LEFT JOIN locks l ON transactionid = e.xmax AND granted
-                WHERE seq = ANY (ARRAY(SELECT {touched} UNION SELECT seq FROM {table} WHERE {selected} AND xmax NOT IN ('0', xmin)))
+                WHERE seq = ANY (ARRAY(SELECT {touched} UNION SELECT seq FROM {table} e WHERE {selected} AND xmax NOT IN ('0', xmin)))
                 GROUP BY 1)
              SELECT json_build_object('pid', pid, 'transaction', backend_xid::text::bigint, 'seq', seq,
                 'heldMs', abs(extract(epoch FROM clock_timestamp() - xact_start) * 1000)::bigint)

@@ -26,16 +26,16 @@ pub struct PendingEvent {
 /// If the database or its tables cannot be used.
 pub async fn pending_events(config: &SubscriptionConfig, key: &str, limit: usize) -> Result<Vec<PendingEvent>> {
     let database = Database::open(config).await?;
-    let table = database.name("");
+    let [table, fields, is_failing] = ["{table}", FIELDS, "{is_failing}"].map(|it| database.sql(it));
     let is_match = match key {
         "" => "true".to_owned(),
         _ => format!("key IN ({}, {})", literal(key), literal(&serde_json::json!(key).to_string())),
     };
     let query = format!(
         r#"{LOOKUP} SELECT to_json(ARRAY(SELECT to_json(r) FROM (
-            SELECT {FIELDS}, (SELECT CASE WHEN attempts > 0 THEN seq END FROM {table} head
-                WHERE lane = e.lane AND +seq < e.seq ORDER BY +head.seq LIMIT 1) AS "blockedBy"
-            FROM {table} e WHERE {is_match} ORDER BY e.seq LIMIT {limit}) r ORDER BY seq))"#
+            SELECT {fields}, (SELECT CASE WHEN {is_failing} THEN e.seq END FROM {table} e
+                WHERE e.lane = later.lane AND +e.seq < later.seq ORDER BY +e.seq LIMIT 1) AS "blockedBy"
+            FROM {table} e, LATERAL (SELECT e.lane, e.seq) later WHERE {is_match} ORDER BY e.seq LIMIT {limit}) r ORDER BY seq))"#
     );
     database.value(&query).await
 }

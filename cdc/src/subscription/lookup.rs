@@ -19,8 +19,8 @@ pub struct Received {
     pub events: Vec<WaitingEvent>,
     /// The topic, the partition and the offset from which every passed record is known to have been delivered.
     pub delivered_from: Vec<(String, i32, i64)>,
-    /// The topic, partition and offset of the sought events that were skipped, with the reason.
-    pub skipped: Vec<(String, i32, i64, SkipReason)>,
+    /// The topic, partition and offset of the sought events that were skipped, with the cause and the reason of a discard.
+    pub skipped: Vec<(String, i32, i64, SkipReason, Option<String>)>,
     /// Whether `skipped` is complete. It is not if the ids are in another header than `id`.
     pub shows_skipped: bool,
 }
@@ -33,7 +33,7 @@ pub enum SkipReason {
     SetAside,
     /// Its type has no handler, and only a redelivery brings it back.
     Ignored,
-    /// A person has discarded it.
+    /// A handler or an operator has discarded it.
     Discarded,
 }
 
@@ -67,8 +67,14 @@ pub struct WaitingEvent {
     pub offset: i64,
     /// The number of recorded failures.
     pub attempts: i32,
+    /// Whether its last attempt has failed.
+    pub is_failing: bool,
+    /// The rest of the delay that a handler has asked for, for this event or for its type.
+    pub postponed_for_ms: Option<u64>,
     /// The `seq` of the first event with its key, if that is failing.
     pub blocked_by: Option<i64>,
+    /// The `seq` of the first event with its key, if that is postponed.
+    pub postponed_by: Option<i64>,
     /// Whether it matches the term, and not only a position.
     pub is_match: bool,
     /// Whether an open transaction has taken it.
@@ -97,19 +103,24 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
     let [table, offsets, checkpoints] = ["", "_offsets", "_checkpoints"].map(|suffix| database.name(suffix));
     let (fields, is_match) = term.sql(["key", "id", "type", "payload"], &["tracingspancontext"]);
     let is_known = r#"(topic, partition, record_offset) IN (SELECT topic, partition, "offset" FROM known)"#;
+    let [is_failing, resume_time] = ["{is_failing}", "{resume_time}"].map(|it| database.sql(it));
     // A take also locks the key's next event.
     let events = format!(
         "SELECT topic AS source, {fields}, {}, seq, partition, record_offset AS offset, attempts, {is_match} IS TRUE AS is_match,
             (e.xmax IN (SELECT transactionid FROM pg_locks WHERE granted) AND coalesce(first_seq = seq, true)) IS TRUE AS is_taken,
-            CASE WHEN first_attempts > 0 THEN first_seq END AS blocked_by
+            {is_failing} AS is_failing, nullif(greatest(extract(epoch FROM {resume_time} - now()) * 1000, 0)::bigint, 0) AS postponed_for_ms,
+            CASE WHEN is_first_failing THEN first_seq END AS blocked_by, CASE WHEN is_first_postponed THEN first_seq END AS postponed_by
          FROM (SELECT *, xmax FROM {table} e WHERE {is_known} OR {is_match} ORDER BY {is_known} DESC, seq LIMIT {}) e
-         LEFT JOIN LATERAL (SELECT seq, attempts FROM {table} WHERE lane = e.lane ORDER BY +seq LIMIT 1) head (first_seq, first_attempts) ON true",
+         CROSS JOIN LATERAL (SELECT e.lane) own (own_lane)
+         LEFT JOIN LATERAL (SELECT seq, {is_failing}, {resume_time} > now() FROM {table} e WHERE lane = own_lane ORDER BY +seq LIMIT 1)
+            head (first_seq, is_first_failing, is_first_postponed) ON true",
         time_and_error("record_time"),
         sought.len() + term.limit
     );
     let skipped = database.sql(
         r#"ARRAY(SELECT json_build_array(topic, partition, "offset",
-                CASE WHEN is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END)
+                CASE WHEN is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END,
+                left(discard ->> 'reason', 500))
             FROM known JOIN {table_skipped} ON fingerprint = {table_fingerprint}(topic, partition, "offset", id, type)
             LEFT JOIN {table_types} USING (name))"#,
     );

@@ -10,6 +10,7 @@
 //! Workers request their event types. Events of other types are skipped, and a new type's first handler gets them from the
 //! topics (`catch_up`). `types.sql` has those rules. `workers.sql` has the functions that the generated workers share.
 
+mod actions;
 mod anchor;
 mod batch;
 mod catch_up;
@@ -18,6 +19,7 @@ mod database;
 mod deferred;
 mod deletions;
 mod delivery;
+mod discards;
 mod error;
 mod event_types;
 mod expiry;
@@ -48,12 +50,15 @@ mod store;
 mod supervisor;
 mod topics;
 mod trend;
+mod type_backlogs;
 mod undone_events;
 mod worker_version;
 
+pub use actions::{Affected, Selection, discard, retry, topics_of};
 pub use config::{DEFAULT_ID_RETENTION_MIN, ID_RETENTION_MAX, SubscriptionConfig, subscription_settings};
 pub use database::check_setup;
 pub use deletions::{Deletion, Deletions};
+pub use discards::{DiscardedEvent, Discards, discards};
 pub use error::SubscriptionError;
 pub use event_types::{EventType, EventTypes, TypeState, WAITING_KEYS_MAX, event_types, ignore};
 pub use expiry::ExpiredTopic;
@@ -62,7 +67,7 @@ pub use handlers::Holder;
 pub use listing::{PendingEvent, pending_events};
 pub use lookup::{Received, SkipReason, Sought, WaitingEvent, received};
 pub use offsets::{Offsets, PartitionOffsets, ResetMode, expired_before, offsets, reset};
-pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry, topics_of};
+pub use queue::{Queue, QueuedEvent, queue};
 pub use redelivery::{Choice, Plan, Redelivered, Redelivery, TypeCounts};
 pub use repeats::recognized_age;
 pub use retention::{RETAINED_TOPICS, ReceivedUntil};
@@ -71,5 +76,6 @@ pub(crate) use schema::{COMMENT as TABLE_COMMENT, TRIGGER, function_names, table
 pub use senders::Senders;
 pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
 pub use supervisor::run;
+pub use type_backlogs::TypeBacklog;
 pub use undone_events::{UndoneEvents, discard_held, dismiss_handled, release_held};
 pub use worker_version::{WORKER_VERSION, oldest_worker_version};

@@ -11,10 +11,13 @@ use super::filling::Filling;
 use super::queue::Queue;
 use super::status::{SubscriptionSnapshot, SubscriptionStatus};
 use super::trend::{Sample, Trend};
+use super::type_backlogs::TypeBacklog;
 use super::undone_events;
 
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Counting the types reads every row, so it may be put off for longer.
+const TYPES_PAUSE_MAX: Duration = Duration::from_secs(300);
 /// A smaller table is read in every round.
 const LARGE_TABLE_EVENTS: u64 = 10_000;
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -26,6 +29,7 @@ pub(super) struct Monitor {
     trend: Trend,
     latest: Reading,
     next_reading: Instant,
+    next_type_count: Instant,
     next_warning: Instant,
 }
 
@@ -41,7 +45,13 @@ pub(super) struct Reading {
 impl Monitor {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { trend: Trend::default(), latest: Reading::default(), next_reading: now, next_warning: now }
+        Self {
+            trend: Trend::default(),
+            latest: Reading::default(),
+            next_reading: now,
+            next_type_count: now,
+            next_warning: now,
+        }
     }
 
     /// Reads the table if that is due, and returns the latest reading.
@@ -63,6 +73,8 @@ impl Monitor {
             self.next_reading = started + PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         }
 
+        self.count_types(database, status, queue.pending).await;
+
         let is_stuck = queue.failing > 0 || queue.oldest.as_ref().is_some_and(|event| event.age_ms > 60_000);
         if is_full && is_stuck && started >= self.next_warning {
             let (pending, cause) = (queue.pending, queue.blocker());
@@ -74,14 +86,28 @@ impl Monitor {
         Ok(self.latest)
     }
 
+    /// Only the metrics need these counts, so a failure removes them and stops nothing else.
+    async fn count_types(&mut self, database: &Database<'_>, status: &SubscriptionStatus, pending: u64) {
+        let started = Instant::now();
+        if pending > LARGE_TABLE_EVENTS && started < self.next_type_count {
+            return;
+        }
+        let backlogs = TypeBacklog::read(database, pending).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "the waiting events cannot be counted by type");
+            Vec::new()
+        });
+        self.next_type_count = Instant::now() + TYPES_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
+        status.update(|status| status.type_backlogs = backlogs.into());
+    }
+
     /// Puts a new reading into the status, with the progress that it shows.
     fn store(&mut self, status: &mut SubscriptionSnapshot, queue: Queue, is_full: bool) {
         let time = std::time::Instant::now();
-        let oldest = |queue: &Queue| queue.oldest.as_ref().map(|event| event.seq);
-        if status.queue.as_ref().and_then(oldest).is_some_and(|seq| Some(seq) != oldest(&queue)) {
+        let first = |queue: &Queue| queue.longest_waiting().map(|event| event.seq);
+        if status.queue.as_ref().is_some_and(|earlier| earlier.pending > 0 && first(earlier) != first(&queue)) {
             status.advanced_at = Some(time);
         }
-        let age_ms = queue.oldest.as_ref().map_or(0, |event| event.age_ms);
+        let age_ms = queue.longest_waiting().map_or(0, |event| event.waiting_time().as_millis() as u64);
         status.is_backlog_growing =
             self.trend.update(Sample { time, pending: queue.pending, lag: status.lag, age_ms }, is_full);
         status.queue = Some(queue);

@@ -2,7 +2,7 @@
 
 -- Deletes events, which releases their keys, and returns their numbers. A timeline and a redelivery find them by their fingerprints.
 CREATE OR REPLACE FUNCTION {table_discard}(seqs bigint[], reason text) RETURNS SETOF bigint
-LANGUAGE sql AS $pillion$
+LANGUAGE sql {index_plans} AS $pillion$
     -- A take locks a key's events in this order too.
     WITH discarded AS (
         DELETE FROM {table} WHERE seq = ANY (ARRAY(SELECT seq FROM {table} WHERE seq = ANY (seqs) ORDER BY seq FOR UPDATE)) RETURNING *

@@ -1,37 +1,58 @@
-//! The table of events as an operator sees it. The command line and the console share these operations.
+//! The table of events as an operator sees it.
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::error::{Result, SubscriptionError};
+use super::error::Result;
 use super::filling::Filling;
 use super::handlers::Holder;
 use super::undone_events::{self, UndoneEvents};
-use crate::postgres::quoting::literal;
 
-/// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
+/// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`. It has placeholders.
 pub(super) const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
-    e.partition, e.record_offset AS offset, e.attempts, left(e.error, 2000) AS error,
+    e.partition, e.record_offset AS offset, e.attempts, left(nullif(e.error, ''), 2000) AS error, {is_failing} AS "isFailing",
     greatest(extract(epoch FROM now() - e.received_at) * 1000, 0)::bigint AS "ageMs",
     greatest(extract(epoch FROM now() - least(e.record_time, e.received_at)) * 1000, 0)::bigint AS "sentAgeMs",
-    (extract(epoch FROM least(greatest(e.retry_at, now()), now() + '100 years') - now()) * 1000)::bigint AS "retryInMs""#;
+    (extract(epoch FROM least(greatest(e.retry_at, now()), now() + '100 years') - now()) * 1000)::bigint AS "retryInMs",
+    (extract(epoch FROM {resume_time} - now()) * 1000)::bigint AS "postponedForMs""#;
 
-/// A condition that an index serves.
-const IS_FAILING: &str = "retry_at IS NOT NULL AND attempts > 0";
+/// A query for the number of the event that has waited longest since any delay. It compares the oldest failing event with
+/// the first event of each queue, so it never reads the events that wait for a postponed one.
+const FIRST_DUE: &str = "
+    SELECT seq FROM {table} e, LATERAL (SELECT greatest(e.received_at, {resume_time})) waiting (since)
+    WHERE since <= now() AND seq = ANY ((SELECT min(seq) FROM failing) || ARRAY(
+        SELECT (SELECT e.seq FROM {table} e
+            WHERE e.ready_at IS NOT NULL AND {indexed_type} = name COLLATE \"C\"
+                AND CASE WHEN e.retry_at IS NULL THEN 0 WHEN e.attempts <= 1 THEN 1 ELSE 2 END = queue
+                AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
+            ORDER BY {due_time} LIMIT 1)
+        FROM unnest({table_ready_types}()) name, generate_series(0, 2) queue))
+    ORDER BY since, seq LIMIT 1";
 
 /// The events that wait for a handler.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Queue {
-    /// The number of events, including the failing ones.
+    /// The number of events, including the failing and postponed ones.
     pub pending: u64,
     /// The number of events whose handler has failed.
     pub failing: u64,
+    /// The number of events that their handler has postponed, without those that only wait for a paused type.
+    #[serde(default)]
+    pub postponed: u64,
     /// The oldest event.
     pub oldest: Option<QueuedEvent>,
+    /// The longest waiting of the events that are due. It is read only if a handler has delayed the oldest one.
+    #[serde(skip_serializing)]
+    pub first_due: Option<QueuedEvent>,
     /// The failing events with the longest backlogs.
     pub failing_events: Vec<QueuedEvent>,
+    /// The oldest postponed events.
+    #[serde(default)]
+    pub postponed_events: Vec<QueuedEvent>,
     /// The session that has held an event for longest.
     pub holder: Option<Holder>,
     /// The keys that fill the table, if it is full.
@@ -65,43 +86,23 @@ pub struct QueuedEvent {
     pub attempts: i32,
     /// The handler's last error.
     pub error: Option<String>,
+    /// Whether its last attempt has failed. A postponement ends that, and keeps `attempts`.
+    #[serde(default)]
+    pub is_failing: bool,
     /// The time since its delivery.
     pub age_ms: u64,
     /// The time since it was sent, which includes its wait in the topic.
     pub sent_age_ms: u64,
-    /// The time until it can be taken again.
+    /// The time until it can be taken again, unless its type is paused.
     pub retry_in_ms: u64,
+    /// The time until the end of the last delay that a handler has asked for, for it or its type. It is negative afterwards.
+    pub postponed_for_ms: Option<i64>,
     /// The number of later events with its key; 0 in the result of a retry or discard.
     #[serde(default)]
     pub backlog: u64,
 }
 
-/// The events to retry or discard.
-#[derive(Debug, Clone)]
-pub enum Selection {
-    /// The events with these values of `seq`, even if they have not failed.
-    Events(Vec<i64>),
-    /// The failing events with this key.
-    Key(String),
-    /// The failing events with this key, and the events that wait for them.
-    KeyWithBacklog(String),
-    /// All failing events.
-    Failing,
-}
-
-/// The result of a retry or discard.
-#[derive(Debug, Clone, Deserialize, Serialize)]
-pub struct Affected {
-    /// The number of events.
-    pub count: u64,
-    /// The first of them.
-    pub events: Vec<QueuedEvent>,
-    /// A session that holds a selected event, which was skipped.
-    #[serde(skip)]
-    pub holder: Option<Holder>,
-}
-
-/// Reads the queue, with at most `limit` failing events.
+/// Reads the queue, with at most `limit` failing and `limit` postponed events.
 ///
 /// # Errors
 /// If the database or its tables cannot be used.
@@ -114,86 +115,70 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
     Ok(queue)
 }
 
-/// The topics of the selected events.
-///
-/// # Errors
-/// If the database or its tables cannot be used.
-pub async fn topics_of(config: &SubscriptionConfig, selection: &Selection) -> Result<Vec<String>> {
-    let database = Database::open(config).await?;
-    let condition = condition(config, selection);
-    database
-        .value(&format!("SELECT to_json(ARRAY(SELECT DISTINCT topic FROM {} WHERE {condition}))", database.name("")))
-        .await
-}
+impl QueuedEvent {
+    /// The rest of the delay that a handler has asked for, for this event or for its type.
+    pub fn postponement(&self) -> Option<Duration> {
+        self.postponed_for_ms.filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms.unsigned_abs()))
+    }
 
-/// Puts events at the front of the retries, wakes the workers, and lists at most `limit` of the events. It skips those that a
-/// handler has taken.
-///
-/// # Errors
-/// If the database or its tables cannot be used.
-pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    let database = Database::open(config).await?;
-    let (table, condition, never) = (config.table.quoted(), condition(config, selection), database.sql("{never}"));
-    let free = format!(
-        "SELECT seq FROM {table} WHERE {condition} AND retry_at IS DISTINCT FROM {never} FOR UPDATE SKIP LOCKED"
-    );
-    let update = format!(
-        "WITH changed AS (UPDATE {table} e SET retry_at = 'epoch' WHERE seq = ANY (ARRAY({free})) RETURNING {FIELDS})"
-    );
-    change(&database, selection, &update, limit).await
-}
+    /// The time for which it has waited in the table, since the end of any delay that a handler has asked for.
+    pub fn waiting_time(&self) -> Duration {
+        self.since_delay(self.age_ms)
+    }
 
-/// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
-///
-/// # Errors
-/// As [`retry`], or if a handler holds one of the events for ten seconds.
-pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
-    let database = Database::open(config).await?;
-    let (table, condition) = (config.table.quoted(), condition(config, selection));
-    let [skipped, identity] =
-        ["{table_skipped}", "{fingerprint} AS fingerprint, {variant} AS variant"].map(|it| database.sql(it));
-    // A take locks a key's events in this order too.
-    let delete = format!(
-        "WITH discarded AS (
-            DELETE FROM {table} e WHERE seq = ANY (ARRAY(SELECT seq FROM {table} WHERE {condition} ORDER BY seq FOR UPDATE))
-            RETURNING {FIELDS}, {identity}),
-         noted AS (INSERT INTO {skipped} (fingerprint, variant, name, is_discarded)
-            SELECT fingerprint, variant, '', true FROM discarded ON CONFLICT DO NOTHING),
-         changed AS (TABLE discarded)"
-    );
-    change(&database, selection, &delete, limit).await
+    /// Shortens an age to the time since that end.
+    pub(super) fn since_delay(&self, age_ms: u64) -> Duration {
+        Duration::from_millis(self.postponed_for_ms.map_or(age_ms, |ms| age_ms.min(ms.min(0).unsigned_abs())))
+    }
 }
 
 impl Queue {
-    /// A sentence that names the key which holds up the most events, or else the oldest event's.
+    /// The event that has waited longest for a worker, apart from the delays that handlers have asked for. An event that
+    /// is postponed again and again therefore hides no other.
+    pub fn longest_waiting(&self) -> Option<&QueuedEvent> {
+        let events = self.oldest.iter().chain(&self.first_due).filter(|event| event.postponement().is_none());
+        events.min_by_key(|event| (std::cmp::Reverse(event.waiting_time()), event.seq))
+    }
+
+    /// A sentence that names the key which holds up the most events, or else that of the longest waiting event.
     pub fn blocker(&self) -> Option<String> {
-        let event = self.failing_events.first().or(self.oldest.as_ref())?;
+        let event = self.failing_events.first().or(self.longest_waiting())?;
         let QueuedEvent { seq, topic, attempts, backlog, .. } = event;
         let key = event.key.as_ref().map_or("no key".to_owned(), |key| format!("key {key:?}"));
-        Some(match attempts {
-            0 => format!("the oldest event (seq {seq}, {key}, topic {topic}) has waited for {} s", event.age_ms / 1000),
-            _ => format!(
+        Some(match event.is_failing {
+            true => format!(
                 "event {seq} ({key}, topic {topic}) is failing (attempts: {attempts}) and holds up {backlog} more"
             ),
+            false => {
+                let seconds = event.waiting_time().as_secs();
+                format!("the oldest event (seq {seq}, {key}, topic {topic}) has waited for {seconds} s")
+            }
         })
     }
 
     pub(super) async fn read(database: &Database<'_>, limit: u32) -> Result<Self> {
-        let table = database.name("");
         // The counts read only the indexes.
-        let backlog = format!(
-            "(SELECT count(*) FROM {table} later WHERE later.lane = e.lane) - (e.lane IS NOT NULL)::int AS backlog"
-        );
+        let backlog =
+            "(SELECT count(*) FROM {table} later WHERE later.lane = e.lane) - (e.lane IS NOT NULL)::int AS backlog";
+        let lists = database.sql(&format!(
+            r#"WITH failing AS MATERIALIZED (SELECT seq, {backlog} FROM {{table}} e WHERE {{is_failing}}),
+                postponed AS MATERIALIZED (SELECT seq FROM {{table}} e WHERE {{is_postponed}}),
+                oldest AS MATERIALIZED (SELECT {FIELDS}, {backlog} FROM {{table}} e ORDER BY seq LIMIT 1)
+             SELECT json_build_object('pending', (SELECT count(*) FROM {{table}}), 'failing', (SELECT count(*) FROM failing),
+                'postponed', (SELECT count(*) FROM postponed), 'oldest', (SELECT r FROM oldest r),
+                'firstDue', (SELECT (SELECT r FROM (SELECT {FIELDS}, {backlog} FROM {{table}} e WHERE seq = ({FIRST_DUE})) r)
+                    FROM oldest WHERE "postponedForMs" > -"ageMs"),
+                'failingEvents', ARRAY(SELECT to_json(r) FROM (
+                    SELECT {FIELDS}, backlog FROM (SELECT * FROM failing ORDER BY backlog DESC, seq LIMIT {limit}) f
+                    JOIN {{table}} e USING (seq)) r ORDER BY backlog DESC, seq),
+                'postponedEvents', ARRAY(SELECT to_json(r) FROM (
+                    SELECT {FIELDS}, {backlog} FROM (SELECT * FROM postponed ORDER BY seq LIMIT {limit}) p
+                    JOIN {{table}} e USING (seq)) r ORDER BY seq)"#
+        ));
         let [held, handled] = ["held", "handled"].map(|state| undone_events::summary(database, state));
         let query = format!(
             "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
-             WITH failing AS MATERIALIZED (SELECT seq, {backlog} FROM {table} e WHERE {IS_FAILING})
-             SELECT json_build_object('pending', (SELECT count(*) FROM {table}), 'failing', (SELECT count(*) FROM failing),
-                'held', {held}, 'handledUndone', {handled},
-                'oldest', (SELECT r FROM (SELECT {FIELDS}, {backlog} FROM {table} e ORDER BY seq LIMIT 1) r),
-                'failingEvents', ARRAY(SELECT to_json(r) FROM (
-                    SELECT {FIELDS}, backlog FROM (SELECT * FROM failing ORDER BY backlog DESC, seq LIMIT {limit}) f
-                    JOIN {table} e USING (seq)) r ORDER BY backlog DESC, seq))"
+             {lists}, 'held', {held}, 'handledUndone', {handled})"
         );
         let queue: Self = database.value(&query).await?;
         // A taken event counts as pending until its handler commits.
@@ -202,31 +187,32 @@ impl Queue {
     }
 }
 
-fn condition(config: &SubscriptionConfig, selection: &Selection) -> String {
-    let failing = |key: &str| format!("{IS_FAILING} AND key = {}", literal(key));
-    match selection {
-        Selection::Events(numbers) => format!("seq = ANY (ARRAY{numbers:?}::bigint[])"),
-        Selection::Key(key) => failing(key),
-        Selection::KeyWithBacklog(key) => {
-            format!("lane IN (SELECT lane FROM {} WHERE {})", config.table.quoted(), failing(key))
-        }
-        Selection::Failing => IS_FAILING.to_owned(),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
 
-/// `statements` end with a WITH clause, in which `changed` has the [`FIELDS`] of the affected events.
-async fn change(database: &Database<'_>, selection: &Selection, statements: &str, limit: u32) -> Result<Affected> {
-    let config = database.config;
-    let statements = format!(
-        "SELECT pg_notify({}, '');
-         {statements}
-         SELECT json_build_object('count', (SELECT count(*) FROM changed),
-            'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {limit}))",
-        literal(&config.table.name)
-    );
-    let changed = database.bulk_value(&statements).await;
-    match (changed, Holder::find(database, Some(&condition(config, selection))).await.unwrap_or_default()) {
-        (Err(error), Some(holder)) => Err(SubscriptionError::Unavailable(format!("{error}: {holder}"))),
-        (changed, holder) => Ok(Affected { holder, ..changed? }),
+    use super::*;
+
+    fn event(seq: i64, age_ms: u64, postponed_for_ms: Option<i64>) -> Option<QueuedEvent> {
+        let event = json!({
+            "seq": seq, "topic": "t", "partition": 0, "offset": 0, "attempts": 0, "ageMs": age_ms, "sentAgeMs": age_ms,
+            "retryInMs": 0, "postponedForMs": postponed_for_ms,
+        });
+        serde_json::from_value(event).unwrap()
+    }
+
+    #[test]
+    fn an_event_waits_only_from_the_end_of_its_delay() {
+        let longest = |oldest, first_due| {
+            let queue = Queue { oldest, first_due, ..Queue::default() };
+            queue.longest_waiting().map(|event| (event.seq, event.waiting_time().as_millis()))
+        };
+        assert_eq!(longest(event(1, 900, None), None), Some((1, 900)));
+        assert_eq!(longest(event(1, 900, Some(50)), None), None);
+        assert_eq!(longest(event(1, 900, Some(-50)), None), Some((1, 50)));
+        assert_eq!(longest(event(1, 900, Some(-5000)), None), Some((1, 900)));
+        for postponed_for_ms in [50, -50] {
+            assert_eq!(longest(event(1, 900, Some(postponed_for_ms)), event(2, 700, None)), Some((2, 700)));
+        }
     }
 }

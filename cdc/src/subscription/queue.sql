@@ -99,9 +99,9 @@ LANGUAGE plpgsql SET lock_timeout = '500ms' AS $pillion$
 DECLARE
     revision CONSTANT integer := {revision};
 BEGIN
-    UPDATE {table} SET error = left(reason, 2000) WHERE seq = event_seq AND {has_unreported_failure};
+    UPDATE {table} SET error = left(coalesce(reason, ''), 2000) WHERE seq = event_seq AND {has_unreported_failure};
     IF NOT FOUND THEN
-        UPDATE {table} SET attempts = attempts + 1, error = left(reason, 2000),
+        UPDATE {table} SET attempts = attempts + 1, error = left(coalesce(reason, ''), 2000),
             retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 8), 240) * (0.75 + random() / 2))
         WHERE seq = event_seq;
     END IF;

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::deletions::Deletions;
 use super::event_types::EventTypes;
 use super::queue::Queue;
+use super::type_backlogs::TypeBacklog;
 
 /// The activity of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,7 +66,9 @@ pub struct SubscriptionSnapshot {
     pub queue: Option<Queue>,
     /// The event types a few seconds ago. There are none on a follower.
     pub types: Arc<EventTypes>,
-    /// The time at which the oldest event was last seen to have left the table.
+    /// The last count of each type's events. It is valid only together with `queue`, and older if the table is large.
+    pub type_backlogs: Arc<[TypeBacklog]>,
+    /// The time at which the longest waiting event was last seen to change.
     pub advanced_at: Option<Instant>,
     /// Whether events have arrived faster than the workers took them during the last minutes.
     pub is_backlog_growing: bool,
@@ -91,6 +94,12 @@ impl SubscriptionSnapshot {
         let in_table = self.queue.as_ref().and_then(|queue| queue.oldest.as_ref());
         let in_table = in_table.map(|event| Duration::from_millis(event.sent_age_ms));
         in_table.max(self.lagging_since.map(|time| time.elapsed()))
+    }
+
+    /// As [`oldest_unhandled`](Self::oldest_unhandled), but it counts from the end of any delay that a handler has asked for.
+    pub fn oldest_due(&self) -> Option<Duration> {
+        let in_table = self.queue.as_ref().and_then(Queue::longest_waiting);
+        in_table.map(|event| event.since_delay(event.sent_age_ms)).max(self.lagging_since.map(|time| time.elapsed()))
     }
 
     pub(super) fn set_lag(&mut self, lag: u64) {

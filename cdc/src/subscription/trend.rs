@@ -13,7 +13,7 @@ pub(super) struct Sample {
     pub(super) pending: u64,
     /// The offsets that wait in the topics, if that is known.
     pub(super) lag: Option<u64>,
-    /// The age of the oldest event in the table.
+    /// The time for which the longest waiting event has waited.
     pub(super) age_ms: u64,
 }
 

@@ -111,7 +111,9 @@ metrics! {
 
     "Subscriptions",
     "A subscription's lag is reported as the lag of the group `pillion-subscription-NAME`. In a replica set, only \
-     the leader reports pending events." {
+     the leader reports pending events. The label `event_type` names up to 100 types that a service handles, and \
+     `(other types)` counts the rest. The types of a large table are counted less often, and at least every five \
+     minutes. [Workers](monitoring.md#workers) export metrics of their own." {
         SUBSCRIPTION_DELIVERED_EVENTS_TOTAL = Counter "pillion_subscription_delivered_events_total" [subscription]
             "Events inserted into the table.";
         SUBSCRIPTION_DUPLICATES_TOTAL = Counter "pillion_subscription_duplicates_total" [subscription]
@@ -120,13 +122,24 @@ metrics! {
             "Pending events whose handler has failed.";
         SUBSCRIPTION_MISSING_TOPICS = Gauge "pillion_subscription_missing_topics" [subscription]
             "Subscribed topics that do not exist.";
+        SUBSCRIPTION_OLDEST_DUE_SECONDS = Gauge "pillion_subscription_oldest_due_seconds" [subscription]
+            "Longest time for which an unhandled event has been due, or 0. It counts from the event's sending, or from \
+             the end of a delay that a handler has asked for.";
         SUBSCRIPTION_OLDEST_PENDING_SECONDS = Gauge "pillion_subscription_oldest_pending_seconds" [subscription]
-            "Time since the oldest unhandled event was sent, or 0.";
+            "Time since the oldest unhandled event was sent, or 0. That event may be postponed.";
         SUBSCRIPTION_PENDING_EVENTS = Gauge "pillion_subscription_pending_events" [subscription]
             "Events that wait for a handler.";
+        SUBSCRIPTION_POSTPONED_EVENTS = Gauge "pillion_subscription_postponed_events" [subscription]
+            "Pending events that their handler has postponed.";
         SUBSCRIPTION_STATE = Gauge "pillion_subscription_state" [subscription, state]
             "1 for the subscription's current state, and 0 for the others. The states are starting, standby, \
              waiting, delivering, degraded, full and paused, which means that it has failed.";
+        SUBSCRIPTION_TYPE_OLDEST_PENDING_SECONDS = Gauge "pillion_subscription_type_oldest_pending_seconds" [subscription, event_type]
+            "Time since the type's oldest event in the table was sent, or 0.";
+        SUBSCRIPTION_TYPE_PAUSED_SECONDS = Gauge "pillion_subscription_type_paused_seconds" [subscription, event_type]
+            "Time until the end of the pause that the type's handler has asked for, or 0.";
+        SUBSCRIPTION_TYPE_PENDING_EVENTS = Gauge "pillion_subscription_type_pending_events" [subscription, event_type]
+            "Events of the type that wait in the table.";
     }
 
     "Captured tables",

@@ -101,6 +101,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     exposition.single(declared::STDERR_DROPPED_LINES_TOTAL, dropped_log_lines());
     problems::write(&mut exposition, watched);
     let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
+    let bytes = bytes - subscriptions::write_types(&mut exposition, watched, bytes / 4);
     if let Some((seen, details)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);
         topics::write(&mut exposition, &seen);

@@ -34,6 +34,7 @@ pub use backups::{is_backup_overdue, of_empty_directory};
 pub use database::DatabaseUsers;
 pub use letters::of_connectors_letters;
 pub use losses::of_loss;
+pub(crate) use problem::age;
 pub use problem::{Problem, Severity, Subject};
 
 use crate::viewer::{Role, Viewer};

@@ -193,7 +193,7 @@ impl fmt::Display for Problem {
 }
 
 /// A duration in a problem's detail.
-pub(super) fn age(time: Duration) -> String {
+pub(crate) fn age(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} minutes", seconds / 60),

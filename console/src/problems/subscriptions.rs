@@ -27,22 +27,17 @@ const STUCK_ATTEMPTS: i32 = 5;
 #[derive(Clone, Copy)]
 pub(super) struct Waiting {
     pub(super) stuck_time: Duration,
-    /// The time since the oldest event last left the table; `None` if this process has not seen that happen.
+    /// The time since the longest waiting event last changed; `None` if this process has not seen that happen.
     pub(super) since_advance: Option<Duration>,
 }
 
 impl Waiting {
     /// If events are stuck, the time for which that must be observed before it is critical.
     fn stuck_after(self, queue: &Queue, is_growing: bool) -> Option<Duration> {
-        let is_old = |event: &QueuedEvent| Duration::from_millis(event.age_ms) >= self.stuck_time;
-        let oldest = queue.oldest.as_ref().filter(|event| is_old(event))?;
-        if is_growing
-            || queue
-                .failing_events
-                .iter()
-                .chain([oldest])
-                .any(|event| is_old(event) && event.attempts >= STUCK_ATTEMPTS)
-        {
+        let is_old = |event: &QueuedEvent| event.waiting_time() >= self.stuck_time;
+        let keeps_failing = |event: &QueuedEvent| event.is_failing && event.attempts >= STUCK_ATTEMPTS && is_old(event);
+        let oldest = queue.longest_waiting().filter(|event| is_old(event))?;
+        if is_growing || queue.failing_events.iter().chain([oldest]).any(keeps_failing) {
             return Some(Duration::ZERO);
         }
         // A slow handler may be working on the backlog.
@@ -176,9 +171,13 @@ pub(super) fn problems(
     if let Some(holder) = &queue.holder {
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));
     }
-    let Some(oldest) = &queue.oldest else { return problems };
-    let seq = oldest.seq.cast_unsigned();
     let failing = || codes::EVENTS_FAILING.of(subject, events(queue.failing, "failing"));
+    let Some(oldest) = queue.longest_waiting() else {
+        // A failing event can have a paused type.
+        problems.extend((queue.failing > 0).then(|| failing().critical_if(false)));
+        return problems;
+    };
+    let seq = oldest.seq.cast_unsigned();
     let unhandled = || codes::EVENTS_UNHANDLED.of(subject, events(queue.pending, "pending"));
     match waiting.and_then(|waiting| waiting.stuck_after(queue, seen.is_backlog_growing)) {
         Some(time) if queue.failing > 0 => problems.push(failing().warning_for(time, seq)),

@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::metrics::{busy, parse};
 use crate::replica_set::of_joining_member;
 
+/// The labels of the workers' metrics that look like the names of pillion's own.
+const WORKERS_LABELS: [&str; 2] = ["pillion_outbox_event_type", "pillion_outcome"];
+
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(path)).unwrap()
 }
@@ -16,7 +19,8 @@ fn read(path: &str) -> String {
 /// Names of metrics in an expression of Prometheus' language.
 fn names(expression: &str) -> BTreeSet<String> {
     let words = expression.split(|character: char| !(character.is_ascii_alphanumeric() || character == '_'));
-    let is_ours = |word: &&str| word.starts_with("pillion_") || word.starts_with("process_");
+    let is_ours =
+        |word: &&str| (word.starts_with("pillion_") || word.starts_with("process_")) && !WORKERS_LABELS.contains(word);
     words.filter(is_ours).map(str::to_owned).collect()
 }
 

@@ -1,5 +1,6 @@
 //! `pillion subscription`: sets up and operates the delivery of topics into a PostgreSQL table.
 
+mod discarded;
 mod event_types;
 mod events;
 mod init;
@@ -38,6 +39,7 @@ enum Command {
     #[command(aliases = ["list", "ls"])]
     Status(status::Status),
     Failing(events::Failing),
+    Discarded(discarded::Discarded),
     Retry(events::Retry),
     Discard(events::Discard),
     Ignore(event_types::Ignore),
@@ -69,6 +71,7 @@ impl Arguments {
                 Command::Init(init) => init.execute().await,
                 Command::Status(status) => status.execute().await,
                 Command::Failing(failing) => failing.execute().await,
+                Command::Discarded(discarded) => discarded.execute().await,
                 Command::Retry(retry) => retry.execute().await,
                 Command::Discard(discard) => discard.execute().await,
                 Command::Ignore(ignore) => ignore.execute().await,

@@ -1,10 +1,13 @@
 //! Derives each event's state and outcome in one subscription from its tables.
 
+use std::time::Duration;
+
 use pillion_cdc::subscription::{Received, SkipReason, WaitingEvent};
 use pillion_client::TopicListing;
 
 use super::databases::event;
 use super::{Consumer, Event};
+use crate::problems::age;
 
 /// The values of [`Consumer`]'s fields `state`, `outcome` and `detail`.
 type Progress = (&'static str, Option<&'static str>, Option<String>);
@@ -23,7 +26,7 @@ pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events
     };
     for event in events.iter_mut() {
         match next_offset(event) {
-            Some(next) if Some(next) > event.offset => set(event, ("passed", outcome_of_passed(event, &found), None)),
+            Some(next) if Some(next) > event.offset => set(event, progress_of_passed(event, &found)),
             Some(_) => set(event, ("waiting", None, None)),
             None => {}
         }
@@ -50,26 +53,35 @@ pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events
 fn progress_of_waiting(waiting: &WaitingEvent) -> Progress {
     let WaitingEvent { seq, attempts, .. } = waiting;
     let outcome = waiting.is_taken.then_some("being-handled");
-    match waiting.blocked_by {
-        _ if *attempts > 0 => {
-            let error = waiting.row.error.as_deref().unwrap_or("no error");
+    match (waiting.blocked_by, waiting.postponed_for_ms, waiting.postponed_by) {
+        _ if waiting.is_failing => {
+            let error = waiting.row.error.as_deref().filter(|error| !error.is_empty()).unwrap_or("no error");
             ("failing", outcome, Some(format!("seq {seq}; attempts: {attempts}; {error}")))
         }
-        Some(blocker) => ("blocked", outcome, Some(format!("seq {blocker} has the same key and is failing"))),
-        None => ("pending", outcome, None),
+        (Some(blocker), ..) => ("blocked", outcome, Some(format!("seq {blocker} has the same key and is failing"))),
+        (_, Some(ms), _) => {
+            ("postponed", outcome, Some(format!("seq {seq}; due in {}", age(Duration::from_millis(ms)))))
+        }
+        (.., Some(first)) => ("pending", outcome, Some(format!("seq {first} has the same key and is postponed"))),
+        _ => ("pending", outcome, None),
     }
 }
 
+fn progress_of_passed(event: &Event, found: &Received) -> Progress {
+    let position = event.position();
+    let skipped = found.skipped.iter().find(|it| Some((it.0.clone(), it.1, it.2)) == position);
+    let (outcome, reason) = match skipped {
+        Some((.., SkipReason::SetAside, _)) => (Some("set-aside"), None),
+        Some((.., SkipReason::Ignored, _)) => (Some("ignored"), None),
+        Some((.., SkipReason::Discarded, reason)) => (Some("discarded"), reason.clone()),
+        None => (outcome_of_unskipped(event, found), None),
+    };
+    ("passed", outcome, reason)
+}
+
 /// The outcome of a record that the subscription has passed, or `None` if its tables no longer show that.
-fn outcome_of_passed(event: &Event, found: &Received) -> Option<&'static str> {
+fn outcome_of_unskipped(event: &Event, found: &Received) -> Option<&'static str> {
     let (topic, partition, offset) = event.position()?;
-    if let Some((.., reason)) = found.skipped.iter().find(|it| (&it.0, it.1, it.2) == (&topic, partition, offset)) {
-        return Some(match reason {
-            SkipReason::SetAside => "set-aside",
-            SkipReason::Ignored => "ignored",
-            SkipReason::Discarded => "discarded",
-        });
-    }
     // A republished event waits under the position of its first record.
     let is_same =
         |waiting: &WaitingEvent| waiting.row.source == topic && event.id.is_some() && waiting.row.id == event.id;
@@ -89,10 +101,10 @@ mod tests {
                 offsets: Vec::new(),
                 events: Vec::new(),
                 delivered_from: vec![("orders".to_owned(), 0, delivered_from)],
-                skipped: Vec::from_iter(skipped.map(|reason| ("orders".to_owned(), 0, 7, reason))),
+                skipped: Vec::from_iter(skipped.map(|reason| ("orders".to_owned(), 0, 7, reason, None))),
                 shows_skipped,
             };
-            outcome_of_passed(&event, &found)
+            progress_of_passed(&event, &found).1
         };
         assert_eq!(outcome(7, None, true), Some("handled"));
         assert_eq!(outcome(7, Some(SkipReason::Discarded), true), Some("discarded"));

@@ -31,15 +31,23 @@ pub(super) struct Failing {
     common: CommonFlags,
 }
 
-/// Let the workers take failing events now, without waiting for their backoff
+/// Let the workers take failing or postponed events now, without waiting for their delay
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion subscription retry billing --all
-  pillion subscription retry billing --key 42")]
+  pillion subscription retry billing --key 42
+  pillion subscription retry billing --postponed --type InvoiceDue")]
+#[command(mut_group("selection", |group| group.arg("postponed")))]
 pub(super) struct Retry {
     #[command(flatten)]
     events: EventFlags,
+    /// All postponed events; this also ends the pauses of types
+    #[arg(long)]
+    postponed: bool,
+    /// With --postponed, only this event type
+    #[arg(long = "type", value_name = "TYPE", conflicts_with_all = ["seq", "key", "all", "held"])]
+    event_type: Option<String>,
 }
 
 /// Delete events from the table, so that the later events of their keys are handled
@@ -67,7 +75,7 @@ struct EventFlags {
     /// The event with this number, even if no failure is recorded; can be repeated
     #[arg(long, value_name = "N", value_delimiter = ',')]
     seq: Vec<i64>,
-    /// The failing events with this key
+    /// The failing and postponed events with this key
     #[arg(long)]
     key: Option<String>,
     /// All failing events
@@ -124,11 +132,21 @@ impl Failing {
 
 impl Retry {
     pub(super) async fn execute(self) -> Result<()> {
-        let Self { events } = self;
+        let Self { events, postponed, event_type } = self;
         if events.held {
             return events.report_held("released", release_held(&events.common.one(&events.name)?).await?);
         }
-        events.report("retried", retry(&events.common.one(&events.name)?, &events.selection(false), LISTED_MAX).await?)
+        let selection =
+            if postponed { Selection::Postponed { event_type, key: None } } else { events.selection(false) };
+        let affected = retry(&events.common.one(&events.name)?, &selection, LISTED_MAX).await?;
+        let is_paused = affected.events.iter().any(|event| event.postponement().is_some());
+        events.report("retried", affected)?;
+        if is_paused {
+            let command = format!("`pillion subscription retry {} --postponed`", events.name);
+            let advice = format!("Some of these events have a paused type. To end all pauses, run {command}.");
+            writeln!(std::io::stderr(), "{}", commands::with_files(&advice))?;
+        }
+        Ok(())
     }
 }
 
@@ -165,16 +183,17 @@ impl EventFlags {
 
     fn report(&self, verb: &str, affected: Affected) -> Result<()> {
         let name = &self.name;
+        let is_done = affected.count > 0 || self.seq.is_empty() && self.key.is_none();
         if let Some(holder) = &affected.holder {
-            ensure!(affected.count > 0 || self.all, "no such event is waiting: {holder}");
+            ensure!(is_done, "no such event is waiting: {holder}");
         }
-        ensure!(
-            affected.count > 0 || self.all,
-            "no such event is waiting; `pillion subscription failing {name}` lists them"
-        );
+        ensure!(is_done, "no such event is waiting; `pillion subscription failing {name}` lists them");
         let mut stdout = std::io::stdout().lock();
         if self.common.json {
             return Ok(write_json(&mut stdout, &json!(affected))?);
+        }
+        for event_type in &affected.resumed_types {
+            writeln!(stdout, "ended the pause of {}", escaped(event_type))?;
         }
         writeln!(stdout, "{verb} {}", counted(affected.count, "event"))?;
         let mut table = Table::new([">SEQ", "TOPIC", ">PARTITION", ">OFFSET", "KEY", "ID"]);

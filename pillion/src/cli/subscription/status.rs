@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::admin::doctor::Verdict;
 use pillion_cdc::subscription::{
-    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, event_types,
-    offsets, oldest_worker_version, queue,
+    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, discards,
+    event_types, offsets, oldest_worker_version, queue,
 };
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ use super::event_types::{advice, write as write_types};
 use crate::cli::cluster_access::{AccessFlags, with_access};
 use crate::cli::duration;
 use crate::cli::status::condition;
-use crate::cli::text::{counted, row, write_columns, write_json};
+use crate::cli::text::{Table, counted, or_dash, row, write_columns, write_json};
 use crate::config::Process;
 
 /// The age from which an event suggests that no worker runs.
@@ -47,6 +47,8 @@ pub(crate) struct Inspection {
     queue: Result<Queue, SubscriptionError>,
     /// There are none if the database cannot be used.
     types: EventTypes,
+    /// The number of discarded events that it remembers.
+    discarded: u64,
     /// The oldest version among the running workers, if one has noted its version.
     worker_version: Option<u32>,
     /// `None` if the database cannot be used.
@@ -76,6 +78,7 @@ impl Status {
                 let rows = findings.iter().map(|(check, verdict, text)| row([&verdict.to_string(), check, text]));
                 write_columns(&mut stdout, &rows.collect::<Vec<_>>())?;
                 write_types(&mut stdout, &inspection.types.all)?;
+                inspection.queue.iter().try_for_each(|queue| write_postponed(&mut stdout, queue))?;
             }
             documents.push(inspection.document());
         }
@@ -90,11 +93,12 @@ impl Status {
 impl Inspection {
     pub(crate) async fn of(config: SubscriptionConfig, process: &Process) -> Self {
         let read = async {
-            Ok((queue(&config, 20).await?, event_types(&config).await?, oldest_worker_version(&config).await?))
+            let (queue, types) = (queue(&config, 20).await?, event_types(&config).await?);
+            Ok((queue, types, discards(&config, 0).await?.discarded, oldest_worker_version(&config).await?))
         };
-        let (queue, types, worker_version) = match read.await {
-            Ok((queue, types, worker_version)) => (Ok(queue), types, worker_version),
-            Err(error) => (Err(error), EventTypes::default(), None),
+        let (queue, types, discarded, worker_version) = match read.await {
+            Ok((queue, types, discarded, worker_version)) => (Ok(queue), types, discarded, worker_version),
+            Err(error) => (Err(error), EventTypes::default(), 0, None),
         };
         let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
         Self {
@@ -102,6 +106,7 @@ impl Inspection {
             config,
             queue,
             types,
+            discarded,
             worker_version,
             offsets,
         }
@@ -138,6 +143,7 @@ impl Inspection {
             None => ("table", Verdict::Passed, pending),
         }];
         findings.extend(of_handlers(queue, name));
+        findings.extend(self.of_outcomes(queue).into_iter().map(|text| ("handlers", Verdict::Passed, text)));
         findings.extend(of_undone_events(queue));
         findings.extend(self.worker_version.map(of_workers));
         let type_advice = self.types.all.iter().filter_map(|event_type| advice(name, event_type));
@@ -174,6 +180,23 @@ impl Inspection {
         findings
     }
 
+    /// The delays and discards that handlers have asked for. They are no faults.
+    fn of_outcomes(&self, queue: &Queue) -> Vec<String> {
+        let mut texts = Vec::new();
+        if queue.postponed > 0 {
+            texts.push(format!("handlers have postponed {}", counted(queue.postponed, "event")));
+        }
+        texts.extend(self.types.all.iter().filter_map(|event_type| {
+            let time = duration::text(Duration::from_millis(event_type.paused_for_ms?));
+            Some(format!("the type {:?} is paused for another {time}", event_type.name))
+        }));
+        if self.discarded > 0 {
+            let (events, name) = (counted(self.discarded, "discarded event"), &self.config.name);
+            texts.push(format!("`pillion subscription discarded {name}` lists {events}"));
+        }
+        texts
+    }
+
     fn document(&self) -> Value {
         let offsets = self.offsets.as_ref().and_then(|offsets| offsets.as_ref().ok());
         let problems = self.findings().into_iter().filter(|(_, verdict, _)| *verdict == Verdict::Failed);
@@ -182,12 +205,36 @@ impl Inspection {
             "table": self.config.table.to_string(),
             "queue": self.queue.as_ref().ok(),
             "types": self.types.all,
+            "discarded": self.queue.is_ok().then_some(self.discarded),
             "oldestWorkerVersion": self.worker_version,
             "partitions": offsets.map(|offsets| &offsets.partitions),
             "missingTopics": offsets.map(|offsets| &offsets.missing_topics),
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
         })
     }
+}
+
+fn write_postponed(out: &mut impl Write, queue: &Queue) -> std::io::Result<()> {
+    if queue.postponed_events.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new([">POSTPONED SEQ", "TOPIC", "KEY", "TYPE", ">AGE", ">DUE IN", ">BACKLOG"]);
+    for event in &queue.postponed_events {
+        let [key, event_type] = [event.key.as_ref(), event.event_type.as_ref()].map(or_dash);
+        let times = [Duration::from_millis(event.sent_age_ms), event.postponement().unwrap_or_default()];
+        let [age, due_in] = times.map(duration::text);
+        table.push([
+            event.seq.to_string(),
+            event.topic.clone(),
+            key,
+            event_type,
+            age,
+            due_in,
+            event.backlog.to_string(),
+        ]);
+    }
+    writeln!(out)?;
+    table.write(out)
 }
 
 fn of_undone_events(queue: &Queue) -> impl Iterator<Item = (&'static str, Verdict, String)> {
@@ -201,7 +248,8 @@ fn of_undone_events(queue: &Queue) -> impl Iterator<Item = (&'static str, Verdic
 }
 
 fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)> {
-    let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
+    let waiting = queue.longest_waiting();
+    let is_stale = waiting.is_some_and(|event| event.waiting_time() >= Duration::from_millis(STALE_MS));
     let mut findings = vec![match queue.blocker() {
         Some(event) if queue.failing > 0 => {
             ("handlers", Verdict::Warning, format!("{event}; see `pillion subscription failing {name}`"))
@@ -212,8 +260,7 @@ fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)
     }];
     if is_stale
         && let Some(holder) = &queue.holder
-        && (holder.held_ms.is_none_or(|held_ms| held_ms >= STALE_MS)
-            || holder.seq == queue.oldest.as_ref().map(|it| it.seq))
+        && (holder.held_ms.is_none_or(|held_ms| held_ms >= STALE_MS) || holder.seq == waiting.map(|event| event.seq))
     {
         findings.push(("handlers", Verdict::Warning, holder.to_string()));
     }
