@@ -1,4 +1,4 @@
-//! Runs deliveries, takes, batches, rollbacks, killed sessions, deletions, redeliveries and a catch-up at the same time.
+//! Runs deliveries, takes, batches, delays, rollbacks, killed sessions, deletions, redeliveries and a catch-up at the same time.
 //!
 //! The oracle: a key is never handled twice at once, no key is stranded, and the effects are complete and in order. Short
 //! pauses in the SQL widen its races, and the two narrowest are staged first.
@@ -28,7 +28,7 @@ const EARLY_EVENTS: u32 = 500;
 const EVENTS: u32 = 1500;
 /// Each pause follows this text of the SQL.
 const PAUSES: [&str; 3] = [
-    "    taken := \"public\".\"received_events_claim\"(types, bookmarks, 1, NULL);\n",
+    "    taken := \"public\".\"received_events_claim\"(open_types, bookmarks, 1, NULL);\n",
     "        PERFORM pg_notify('received_events', '');\n",
     "        CONTINUE WHEN NOT \"public\".\"received_events_attach\"(previous);\n",
 ];
@@ -115,14 +115,15 @@ impl Run {
         // A small table makes the catch-up write many times.
         let _running = self.scene.subscribe(&["max.pending=40"])?;
         let programs = [
-            (&["Placed", "Paid", "Late"][..], "READ COMMITTED", 1),
-            (&["Placed", "Paid", "Late"], "REPEATABLE READ", 1),
-            (&["Placed", "Paid", "Late"], "REPEATABLE READ", 1),
-            (&["Placed", "Late"], "READ COMMITTED", 5),
-            (&["Paid"], "READ COMMITTED", 5),
-            (&["Placed", "Paid", "Late"], "READ COMMITTED", 1),
+            (&["Placed", "Paid", "Late"][..], "READ COMMITTED", "1"),
+            (&["Placed", "Paid", "Late"], "REPEATABLE READ", "1"),
+            (&["Placed", "Paid", "Late"], "REPEATABLE READ", "1"),
+            (&["Placed", "Late"], "READ COMMITTED", "5, 5"),
+            (&["Paid"], "READ COMMITTED", "5, 5"),
+            (&["Placed", "Paid", "Late"], "READ COMMITTED", "1"),
+            (&["Placed", "Paid", "Late"], "READ COMMITTED", "batch_sizes => '{6,1,3}'"),
         ];
-        let workers = try_join_all(programs.map(|(types, isolation, batch)| self.work(types, isolation, batch)));
+        let workers = try_join_all(programs.map(|(types, isolation, sizes)| self.work(types, isolation, sizes)));
         let story = async {
             tokio::try_join!(self.send(), self.redeliver(), self.delete_by_hand())?;
             let left = "SELECT count(*) FROM received_events UNION ALL SELECT sum(skipped) FROM received_events_types
@@ -207,13 +208,13 @@ impl Run {
         Ok(())
     }
 
-    async fn work(&self, types: &[&str], isolation: &str, batch: u32) -> Result<()> {
+    /// `sizes` are the further arguments of each take.
+    async fn work(&self, types: &[&str], isolation: &str, sizes: &str) -> Result<()> {
         let mut worker = self.scene.postgres.connect().await?;
         loop {
             worker.batch_execute(&format!("BEGIN ISOLATION LEVEL {isolation}; SELECT 1")).await?;
             pause(if isolation == "READ COMMITTED" { 1 } else { 6 }).await;
-            let take =
-                format!("SELECT seq, key, type, id::integer FROM received_events_take_types($1, {batch}, {batch})");
+            let take = format!("SELECT seq, key, type, id::integer FROM received_events_take_types($1, {sizes})");
             let rows = match worker.query(&take, &[&types]).await {
                 Err(error) if is_conflict(&error) => {
                     worker.batch_execute("ROLLBACK").await?;
@@ -242,6 +243,16 @@ impl Run {
                 (Some(_), 6..8) => {
                     ensure!(worker.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await.is_err());
                     worker = self.scene.postgres.connect().await?;
+                }
+                (Some(_), choice @ 8..11) => {
+                    let outcome = ["failed", "postponed", "paused"][choice - 8];
+                    let seqs = Vec::from_iter(rows.iter().map(|row| row.get::<_, i64>(0)));
+                    worker.batch_execute("ROLLBACK").await?;
+                    let report = "SELECT received_events_report($1, NULL, $2, 'declined', 0)";
+                    match worker.execute(report, &[&seqs, &outcome]).await {
+                        Err(error) if is_conflict(&error) => {}
+                        reported => reported.map(drop)?,
+                    }
                 }
                 _ => worker.batch_execute("COMMIT").await?,
             }

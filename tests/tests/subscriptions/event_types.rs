@@ -26,7 +26,9 @@ async fn a_former_handlers_events_hold_their_keys_until_the_command_in_the_worke
     assert_eq!(scene.request("Viewed").await?, "");
     let message = scene.request("Placed").await?;
     assert!(
-        message.contains("\"Refunded\"") && message.contains("received_events_ignore") && !message.contains("Viewed"),
+        message.contains("\"Refunded\"")
+            && message.contains("option for given-up types")
+            && !message.contains("Viewed"),
         "{message}"
     );
 

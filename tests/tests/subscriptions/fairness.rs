@@ -130,7 +130,7 @@ async fn row_level_security_that_hides_all_events_causes_a_warning() -> Result<(
     let scene = Scene::start().await?;
     add(&scene, 1, "n").await?;
     let script = format!(
-        "CREATE ROLE worker; GRANT ALL ON received_events, received_events_workers TO worker;
+        "CREATE ROLE worker; GRANT ALL ON received_events, received_events_workers, received_events_types TO worker;
          ALTER TABLE received_events ENABLE ROW LEVEL SECURITY; SET ROLE worker; {TAKE}"
     );
     let (client, mut connection) = tokio_postgres::connect(&scene.postgres.url(), NoTls).await?;

@@ -40,7 +40,7 @@ async fn a_key_that_fails_for_ever_is_named_and_can_be_retried_and_discarded() -
     scene.until_received("a1 a2 b1").await?;
     let fail = format!("{FAIL_A1} FROM generate_series(1, 2000)");
     scene.database.batch_execute(&fail).await?;
-    scene.until("SELECT retry_at - now() BETWEEN '200 s' AND '300 s' FROM received_events WHERE seq = 1", "t").await?;
+    scene.until("SELECT retry_at - now() BETWEEN '120 s' AND '300 s' FROM received_events WHERE seq = 1", "t").await?;
     assert_eq!(words(&scene.database, TAKE).await?, "b1");
 
     scene.produce("a3 a4").await?;

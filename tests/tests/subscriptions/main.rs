@@ -12,6 +12,8 @@ mod logs;
 mod memory;
 mod merging;
 mod model;
+mod outcomes;
+mod postponed;
 mod records;
 mod redelivery;
 mod repeats;

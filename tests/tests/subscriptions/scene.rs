@@ -55,6 +55,28 @@ impl Scene {
         words(&self.database, &format!("SELECT received_events_request('{{{types}}}')")).await
     }
 
+    /// Takes the next event or batch of one type, rolls it back, and reports an outcome with a delay of an hour. Returns the payloads.
+    pub(crate) async fn report(
+        &self,
+        event_type: &str,
+        batch_size: u32,
+        outcome: &str,
+        reason: &str,
+    ) -> Result<String> {
+        self.database.batch_execute("BEGIN").await?;
+        let take = "SELECT seq, attempt, payload FROM received_events_next($1, $2, 60)";
+        let rows =
+            self.database.query(take, &[&[event_type].as_slice(), &[batch_size.cast_signed()].as_slice()]).await?;
+        self.database.batch_execute("ROLLBACK").await?;
+        if let Some(first) = rows.first() {
+            let seqs = Vec::from_iter(rows.iter().map(|row| row.get::<_, i64>(0)));
+            let report = "SELECT received_events_report($1, $2, $3, $4, 3600)";
+            let row = self.database.query_one(report, &[&seqs, &first.get::<_, i64>(1), &outcome, &reason]).await?;
+            anyhow::ensure!(row.get::<_, bool>(0), "the events {seqs:?} are gone");
+        }
+        Ok(Vec::from_iter(rows.iter().map(|row| row.get::<_, &str>(2))).join(" "))
+    }
+
     /// Lets time pass in which workers have requested only these types.
     pub(crate) async fn run_workers(&self, types: &str, time: &str) -> Result<()> {
         let pass = format!(

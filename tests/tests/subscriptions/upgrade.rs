@@ -105,6 +105,33 @@ async fn the_types_of_release_0_5_are_migrated_with_their_events() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_worker_role_of_release_0_5_can_report_every_outcome_and_a_failure_without_a_reason_stays_one() -> Result<()>
+{
+    let scene = released(RELEASE_0_5, "pillion").await?;
+    scene.database.batch_execute("UPDATE received_events SET error = NULL").await?;
+    let command = |line: &str| scene.command(&format!("{line} billing --table pillion.received_events"));
+    command("init --apply").succeed().await?;
+    let queue = command("failing --json").json().await?;
+    assert!(queue["failing"] == 1 && queue["postponed"] == 0, "{queue}");
+
+    scene
+        .database
+        .batch_execute("SET ROLE worker; SELECT received_events_heartbeat('{Placed}', 3, '{Viewed}')")
+        .await?;
+    let session =
+        scene.database.query_one("SELECT * FROM received_events_session('{Placed}', '{5}', 60, 1)", &[]).await?;
+    assert!(words(&scene.database, session.get("take_sql")).await?.contains("b1"));
+    scene.database.batch_execute(session.get("commit_sql")).await?;
+    for outcome in ["postponed", "paused", "failed", "discarded"] {
+        let report = format!("SELECT received_events_report('{{1}}', NULL, '{outcome}', 'sold out', 60)");
+        assert_eq!(words(&scene.database, &report).await?, "t", "{outcome}");
+    }
+    assert_eq!(words(&scene.database, WAITING).await?, "a2 0 -");
+    assert_eq!(command("discarded --json").json().await?["discardedEvents"][0]["reason"], "sold out");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_waits_for_a_handler_and_loses_nothing_when_it_is_killed() -> Result<()> {
     let scene = released(RELEASE_0_2, "public").await?;
     let (worker, take) = (scene.postgres.connect().await?, "SELECT payload FROM received_events_take()");
