@@ -78,6 +78,8 @@ pub struct Subscription {
     pub pending_max: u64,
     /// The events whose handler has failed.
     pub failing: Option<u64>,
+    /// The events that their handler has postponed.
+    pub postponed: Option<u64>,
     /// The backlog that is not in the table yet. It counts offsets, which include the markers of transactions.
     pub in_topics: Option<u64>,
     /// The age of the oldest unhandled event.
@@ -108,6 +110,25 @@ pub struct Schedule {
     pub is_blocked: bool,
     /// Messages for an operator.
     pub problems: Vec<String>,
+    /// The connector's recurring events.
+    pub recurring: Vec<Recurring>,
+}
+
+/// A recurring event.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Recurring {
+    /// The name of its section.
+    pub name: String,
+    /// The event's type.
+    #[serde(rename = "type")]
+    pub event_type: String,
+    /// The cron expression.
+    pub cron: String,
+    /// The name of its time zone.
+    pub time_zone: String,
+    /// The time of the first run that has not been sent, in milliseconds since 1970. `None` until the connector has started.
+    pub next_run_ms: Option<i64>,
 }
 
 /// The broker's backups.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use pillion_cdc::{ScheduleStatus, State};
+use pillion_cdc::{RecurringStatus, ScheduleStatus, State};
 use pillion_trace_context::redact;
 
-use crate::documents::Schedule;
+use crate::documents::{Recurring, Schedule};
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector};
 
@@ -21,7 +21,12 @@ pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option
         connector.status.schedule_tables().into_iter().flat_map(|it| problems(it, is_streaming, watched)).collect();
     let (table, overdue_seconds, is_blocked) =
         (table.to_string(), overdue.as_secs_f64(), is_streaming && error.is_some());
-    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked, problems })
+    let recurring = connector.status.recurring_events().into_iter().map(recurring).collect();
+    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked, problems, recurring })
+}
+
+fn recurring(RecurringStatus { name, event_type, cron, time_zone, next_run_ms, .. }: RecurringStatus) -> Recurring {
+    Recurring { name, event_type, cron, time_zone, next_run_ms }
 }
 
 fn problems(status: ScheduleStatus, is_streaming: bool, watched: &Watched) -> Vec<String> {

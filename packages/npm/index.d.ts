@@ -25,7 +25,10 @@ export interface Broker extends AsyncDisposable {
    * `timeout` milliseconds, 30 seconds by default, it rejects with an unfinished event and its handler's error.
    */
   waitUntilHandled(services?: string | string[], options?: { timeout?: number }): Promise<void>;
-  /** Makes the scheduled events with this type and key due, or all of them. Resolves to their number. */
+  /**
+   * Makes the scheduled events with this type and key due, or all of them. That includes the next run of each such
+   * recurring event. Resolves to their number.
+   */
   makeDue(type?: string, key?: string): Promise<number>;
   /** Returns the end of the broker's log. */
   log(): string;

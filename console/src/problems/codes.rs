@@ -119,6 +119,12 @@ codes! {
     TIMERS_REJECTED = "timers-rejected", Critical, "the outbox rejected scheduled events",
         "The outbox rejected scheduled events. It is critical once it has been listed for `ui.stuck.time.ms`.",
         "Fix the cause, which is in each row's `error` column. Then set `error` to NULL to retry the event. That is unnecessary if the error starts with `will be retried`. To give an event up, delete its row.";
+    RECURRING_STALLED = "recurring-stalled", Critical, "its runs are not sent",
+        "A recurring event cannot be written to the table of scheduled events. It is critical after 30 s.",
+        "Fix the cause. Pillion keeps trying, and then sends one run for those that it has missed.";
+    RECURRING_CLOCK = "recurring-clock", Warning, "waits for the clock",
+        "The last run of a recurring event is over a minute later than PostgreSQL's clock, so nothing is sent until that time.",
+        "Correct the clock of PostgreSQL's server. If it was wrong earlier and is right now, run the statement in the problem's detail.";
     SUBSCRIPTION_FAILED = "subscription-failed", Critical, "failed",
         "An error stopped the subscription, or one of its topics was deleted.",
         "Remove the cause; the subscription retries by itself.";
@@ -141,11 +147,11 @@ codes! {
         "A subscription's handler has failed for an event. It is critical once the event has waited for `ui.stuck.time.ms`.",
         "Run `pillion subscription failing NAME` to see the errors, and how to discard an event. After you have fixed the cause, run `pillion subscription retry NAME --all`.";
     EVENTS_UNHANDLED = "events-unhandled", Critical, "events wait for a worker",
-        "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining.",
+        "The same event has been a subscription's oldest for five minutes. It is critical once the oldest has waited for `ui.stuck.time.ms`, unless the backlog is draining. A delay that a handler has asked for does not count.",
         "Start or fix the workers, or add more. If the service takes no events, delete its subscription's section, restart pillion, and run `pillion remove subscription NAME`.";
     HANDLER_MISSING = "handler-missing", Critical, "events wait for a handler",
         "Events have held up their keys for a minute, because the running workers no longer request their type.",
-        "Start the program that handles them. If you have removed that handler on purpose, give the type up with `pillion subscription ignore NAME --type TYPE`, or with the SQL function received_events_ignore.";
+        "Start the program that handles them. If you have removed that handler on purpose, name the type in the worker's option for given-up types, or run `pillion subscription ignore NAME --type TYPE`.";
     TYPE_MISSPELLED = "type-misspelled", Warning, "an event type may be misspelled",
         "No service handles a type that differs from one of this service's types only in case, separators or one letter.",
         "Give the service a handler under the name that is sent. If it does not need these events, run `pillion subscription ignore NAME --type TYPE`.";

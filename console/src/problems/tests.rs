@@ -132,6 +132,18 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
 }
 
 #[test]
+fn a_recurring_event_is_a_problem_while_it_fails_or_waits_for_the_clock() {
+    let recurring = |error: Option<&str>, clock_warning: Option<&str>| {
+        let [error, clock_warning] = [error, clock_warning].map(|text| text.map(str::to_owned));
+        let status = pillion_cdc::RecurringStatus { error, clock_warning, ..Default::default() };
+        changes(|_| Vec::from_iter(timers::recurring_problem(status.clone())))
+    };
+    assert_eq!(recurring(None, None), NONE);
+    assert_eq!(recurring(Some("no"), None), ["0: warning recurring-stalled", "30: critical recurring-stalled"]);
+    assert_eq!(recurring(None, Some("later")), ["0: warning recurring-clock"]);
+}
+
+#[test]
 fn a_subscription_is_a_problem_unless_its_events_move() {
     let subscription = |state, rate: u64, failing: u64| {
         changes(|second| {
@@ -159,7 +171,7 @@ fn backlog(age: u64, period: u64, attempts: u64) -> Vec<String> {
     changes(|second| {
         let oldest = json!({
             "seq": second / period, "topic": "t", "partition": 0, "offset": 0, "attempts": attempts,
-            "ageMs": (age + second) * 1000, "sentAgeMs": 0, "retryInMs": 0,
+            "isFailing": attempts > 0, "ageMs": (age + second) * 1000, "sentAgeMs": 0, "retryInMs": 0,
         });
         let queue = json!({ "pending": 9, "failing": attempts.min(1), "oldest": oldest, "failingEvents": [] });
         let queue = serde_json::from_value(queue).unwrap();
@@ -180,6 +192,30 @@ fn an_old_event_is_critical_unless_its_backlog_is_draining() {
     assert_eq!(backlog(86_400, 5, 0), NONE);
     assert_eq!(backlog(0, 60, 0), NONE);
     assert_eq!(backlog(86_400, 5, 1), ["0: warning events-failing"]);
+}
+
+#[test]
+fn an_event_that_is_postponed_again_and_again_is_no_problem_and_hides_none() {
+    let with_other_key = |is_stuck: bool| {
+        changes(|second| {
+            let event = |seq: u64, attempts: u64, age: u64, postponed_for_ms: Option<i64>| {
+                json!({
+                    "seq": seq, "topic": "t", "partition": 0, "offset": 0, "attempts": attempts,
+                    "ageMs": age * 1000, "sentAgeMs": 0, "retryInMs": 0, "postponedForMs": postponed_for_ms,
+                })
+            };
+            // It has failed earlier. In each minute, it is postponed for 40 seconds, and then waits for a worker.
+            let oldest = event(1, 9, 86_400 + second, Some((40 - second.cast_signed() % 60) * 1000));
+            let other = is_stuck.then(|| event(2, 0, 100 + second, None));
+            let queue = json!({ "pending": 9, "failing": 0, "oldest": oldest, "firstDue": other, "failingEvents": [] });
+            let queue = serde_json::from_value(queue).unwrap();
+            let seen = SubscriptionSnapshot { state: SubscriptionState::Delivering, queue, ..Default::default() };
+            let waiting = subscriptions::Waiting { stuck_time: Duration::from_secs(900), since_advance: None };
+            subscriptions::problems(&subject(), &seen, None, true, Some(waiting))
+        })
+    };
+    assert_eq!(with_other_key(false), NONE);
+    assert_eq!(with_other_key(true), ["300: warning events-unhandled", "800: critical events-unhandled"]);
 }
 
 fn broker(change: impl Fn(&mut broker::Facts)) -> Vec<String> {

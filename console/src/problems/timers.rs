@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pillion_cdc::{ScheduleStatus, State};
+use pillion_cdc::{RecurringStatus, ScheduleStatus, State};
 
 use super::problem::age;
 use super::{Problem, STALL_TIME, Subject, codes};
@@ -24,7 +24,16 @@ pub(super) fn check(connector: &WatchedConnector, watched: &Watched) -> Vec<Prob
             _ => problems(&Subject::named("table", &status.table.to_string()), &status, watched.stuck_time()),
         }
     };
-    connector.status.schedule_tables().into_iter().enumerate().flat_map(of_table).collect()
+    let tables = connector.status.schedule_tables().into_iter().enumerate().flat_map(of_table);
+    tables.chain(connector.status.recurring_events().into_iter().filter_map(recurring_problem)).collect()
+}
+
+pub(super) fn recurring_problem(status: RecurringStatus) -> Option<Problem> {
+    let subject = Subject::named("recurring event", &status.name);
+    match status.error {
+        Some(error) => Some(codes::RECURRING_STALLED.of(&subject, error).warning_for(STALL_TIME, 0)),
+        None => Some(codes::RECURRING_CLOCK.of(&subject, status.clock_warning?)),
+    }
 }
 
 pub(super) fn problems(subject: &Subject, status: &ScheduleStatus, stuck_time: Option<Duration>) -> Vec<Problem> {

@@ -105,7 +105,10 @@ class Broker:
         self._request({"command": "wait", "services": services, "timeout": timeout}, timeout)
 
     def make_due(self, event_type: str | None = None, key: object = None) -> int:
-        """Makes the scheduled events with this type and key due, or all of them. Returns their number."""
+        """Makes the scheduled events with this type and key due, or all of them. Returns their number.
+
+        That includes the next run of each such recurring event.
+        """
         request = {"command": "make-due", "event_type": event_type, "key": None if key is None else str(key)}
         return int(self._request(request, 0))
 

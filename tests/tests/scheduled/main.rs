@@ -1,5 +1,7 @@
 //! The commands around scheduled events, and setup SQL for migration tools.
 
+mod recurring;
+
 use anyhow::Result;
 use pillion_test_kit::program::{succeed, tool};
 use pillion_test_kit::{Pillion, wait_for};

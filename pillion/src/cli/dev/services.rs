@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use futures_util::future::try_join_all;
+use pillion_cdc::schedule::advance_recurring;
 use pillion_cdc::subscription::SubscriptionConfig;
-use pillion_cdc::{Connector, Lsn, PostgresUrl, SourceMode, TableName, subscription};
+use pillion_cdc::{Connector, Lsn, PostgresUrl, RecurringEvent, SourceMode, TableName, subscription};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::Client;
@@ -63,7 +64,8 @@ impl Services {
         senders.chain(receivers).map(|(name, url, table)| (name.as_str(), address(url, table))).collect()
     }
 
-    /// Makes the matching scheduled events due, in their order, and returns their number.
+    /// Makes the matching scheduled events due, in their order, and then the next run of each matching recurring event.
+    /// It also ends the matching postponements and pauses, and returns the number of all these.
     pub(super) async fn make_due(&self, event_type: Option<&str>, key: Option<&str>) -> Result<u64> {
         let mut count = 0;
         for (_, config) in &self.connectors {
@@ -79,6 +81,17 @@ impl Services {
                 );
                 count += client.execute(&update, &[&event_type, &key]).await?;
             }
+            let is_match = |event: &RecurringEvent| {
+                event_type.is_none_or(|wanted| wanted == event.event_type)
+                    && key.is_none_or(|wanted| wanted == event.key)
+            };
+            count += timeout(CHECK_TIMEOUT, advance_recurring(config, is_match)).await??;
+        }
+        let (event_type, key) = (event_type.map(str::to_owned), key.map(str::to_owned));
+        let postponed = subscription::Selection::Postponed { event_type, key };
+        for config in &self.subscriptions {
+            let resumed = timeout(CHECK_TIMEOUT, subscription::retry(config, &postponed, 0)).await??;
+            count += resumed.count + resumed.resumed_types.len() as u64;
         }
         Ok(count)
     }
@@ -156,6 +169,9 @@ async fn check_table(config: &SubscriptionConfig) -> Check {
         let (event_type, key) = (event.event_type.as_ref().unwrap_or(&event.topic), event.key.as_deref().unwrap_or(""));
         match &event.error {
             Some(error) => bail!("{name} fails to handle {event_type} with the key {key:?}: {error}"),
+            None if event.postponement().is_some() => {
+                bail!("{name} has postponed {event_type} with the key {key:?}. Make it due to end that delay")
+            }
             None if queue.holder.is_some() => bail!("{name} is still handling {event_type} with the key {key:?}"),
             None => bail!(
                 "{name} has not handled {event_type} with the key {key:?}. Start its worker, or name the services to wait for"

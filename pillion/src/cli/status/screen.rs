@@ -26,6 +26,7 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     write_captured_tables(out, look, limit)?;
     if let Some(console) = &look.console {
         write_schedules(out, console)?;
+        write_recurring_events(out, console)?;
         write_subscriptions(out, console)?;
         super::event_types::write(out, &console.subscriptions)?;
         if let Some(Backups { destination: Some(url), newest_ms, .. }) = &console.backups {
@@ -294,6 +295,22 @@ fn write_schedules(out: &mut impl Write, console: &Overview) -> io::Result<()> {
         let overdue = Duration::try_from_secs_f64(one.overdue_seconds).ok().filter(|time| !time.is_zero());
         let overdue = or_dash(overdue.map(duration::text));
         table.push([one.table.clone(), connector.clone(), waiting, released, failed, overdue]);
+    }
+    writeln!(out)?;
+    table.write(out)
+}
+
+fn write_recurring_events(out: &mut impl Write, console: &Overview) -> io::Result<()> {
+    if console.schedules().all(|(_, schedule)| schedule.recurring.is_empty()) {
+        return Ok(());
+    }
+    let mut table = Table::new(["RECURRING EVENT", "CONNECTOR", "TYPE", "CRON", "TIME ZONE", "NEXT RUN"]);
+    for (connector, schedule) in console.schedules() {
+        for one in &schedule.recurring {
+            let next_run = or_dash(one.next_run_ms.map(instant));
+            table
+                .push([&one.name, connector, &one.event_type, &one.cron, &one.time_zone, &next_run].map(String::clone));
+        }
     }
     writeln!(out)?;
     table.write(out)
