@@ -17,8 +17,18 @@ pub struct Event {
     pub(crate) aggregate_id: String,
     pub(crate) event_type: String,
     pub(crate) payload: Payload,
-    /// `None`: that of the span current when the event is inserted.
-    pub(crate) trace_context: Option<String>,
+    trace: Trace,
+}
+
+/// The trace that an event continues.
+#[derive(Debug, Clone, PartialEq)]
+enum Trace {
+    /// That of the span which is current when the event is inserted.
+    Current,
+    /// That of this context, unless it is empty.
+    Given(String),
+    /// None, because it starts its own.
+    New,
 }
 
 /// What a record's value is made of.
@@ -45,7 +55,7 @@ impl Event {
             aggregate_id: aggregate_id.to_string(),
             event_type: event_type.into(),
             payload: Payload::Null,
-            trace_context: None,
+            trace: Trace::Current,
         }
     }
 
@@ -75,22 +85,31 @@ impl Event {
     /// With the span of `context` instead of the one that is current when the event is inserted.
     #[must_use]
     pub fn traced_by(mut self, context: &Context) -> Self {
-        self.trace_context = Some(tracing_span_context(context).unwrap_or_default());
+        self.trace = Trace::Given(tracing_span_context(context).unwrap_or_default());
         self
     }
 
     /// With a text of the caller's for `tracingspancontext`: a W3C `traceparent` alone, or lines of Java `Properties`.
     #[must_use]
     pub fn trace_context(mut self, text: impl Into<String>) -> Self {
-        self.trace_context = Some(text.into());
+        self.trace = Trace::Given(text.into());
         self
     }
 
-    /// What goes into `tracingspancontext`: `None`, thus NULL, outside of any span.
+    /// Starts a trace of its own, even inside a span or a handler. Use it for an event whose handler schedules the next
+    /// one, because their trace would otherwise never end.
+    #[must_use]
+    pub fn in_new_trace(mut self) -> Self {
+        self.trace = Trace::New;
+        self
+    }
+
+    /// What goes into `tracingspancontext`: `None`, thus NULL, outside of any span. An empty text starts a new trace.
     pub(crate) fn tracing_span_context(&self) -> Option<String> {
-        match &self.trace_context {
-            Some(text) => (!text.is_empty()).then(|| text.clone()),
-            None => tracing_span_context(&Context::current()),
+        match &self.trace {
+            Trace::Current => tracing_span_context(&Context::current()),
+            Trace::Given(text) => (!text.is_empty()).then(|| text.clone()),
+            Trace::New => Some(String::new()),
         }
     }
 }

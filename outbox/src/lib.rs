@@ -3,7 +3,7 @@
 //! A service inserts its events in the transaction that makes them true; a connector publishes each committed row.
 //! [`outbox::insert`] writes the row that Debezium's outbox event router and pillion expect, with the trace context of
 //! the current span. [`inbox::once`] lets a consumer act upon an event once, however often it is delivered.
-//! [`received`] takes the events that a subscription delivers into the database, so the service needs no Kafka client.
+//! [`worker`] handles the events that a subscription delivers into the database, so the service needs no Kafka client.
 //! [`scheduled`] sets, moves and cancels timeouts.
 //!
 //! ```no_run
@@ -26,14 +26,16 @@
 //! the entered `tracing` span. Service and crate must use one version of `opentelemetry`; else the column stays NULL, or
 //! is given by [`Event::trace_context`].
 //!
-//! Invariant: nothing here begins, commits or rolls back; what is written counts when the caller's transaction does.
+//! Invariant: a function that is given a transaction never ends it, so its writes count when the caller commits.
 
+mod attempt;
 mod error;
 mod event;
 #[cfg(feature = "tokio-postgres")]
 pub mod inbox;
 #[cfg(feature = "tokio-postgres")]
 pub mod outbox;
+mod outcome;
 #[cfg(feature = "tokio-postgres")]
 pub mod received;
 mod received_event;
@@ -45,10 +47,15 @@ mod statement;
 mod table;
 mod timer;
 mod trace;
+#[cfg(feature = "tokio-postgres")]
+pub mod worker;
+mod worker_options;
 
-pub use error::{Error, RequestError};
+pub use error::{Error, RequestError, WorkerError};
 pub use event::Event;
+pub use outcome::{Attempt, Unhandled};
 pub use received_event::ReceivedEvent;
 pub use statement::INBOX_TABLE;
 pub use table::Table;
 pub use timer::{Due, Selector};
+pub use worker_options::{Isolation, WorkerOptions};

@@ -1,4 +1,7 @@
-//! Handling the events that a subscription delivers, with tokio-postgres.
+//! Taking events in a transaction of the caller's own, with tokio-postgres.
+//!
+//! Prefer [`worker`](crate::worker). Here, nothing keeps a handler from committing the removal of an event that it has not
+//! handled, and a handler cannot postpone or discard an event.
 //!
 //! ```no_run
 //! use pillion_outbox::{Event, ReceivedEvent, outbox, received};
@@ -33,6 +36,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 
+use crate::received_event::time_of;
 use crate::statement::{self, RECEIVED};
 use crate::{Error, ReceivedEvent, RequestError, Table};
 
@@ -150,7 +154,7 @@ fn explain(error: tokio_postgres::Error) -> RequestError {
     }
 }
 
-fn decode(row: &Row) -> Result<ReceivedEvent, Error> {
+pub(crate) fn decode(row: &Row) -> Result<ReceivedEvent, Error> {
     Ok(ReceivedEvent {
         seq: row.try_get("seq")?,
         id: row.try_get("id")?,
@@ -160,6 +164,7 @@ fn decode(row: &Row) -> Result<ReceivedEvent, Error> {
         headers: row.try_get("headers")?,
         topic: row.try_get("topic")?,
         attempts: row.try_get("attempts")?,
+        sent_at: time_of(row.try_get("sent_at")?),
         trace_context: row.try_get("tracingspancontext")?,
     })
 }

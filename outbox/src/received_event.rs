@@ -1,5 +1,7 @@
 //! An event that a subscription has delivered.
 
+use std::time::{Duration, SystemTime};
+
 use opentelemetry::Context;
 use serde::Deserialize;
 
@@ -23,6 +25,8 @@ pub struct ReceivedEvent {
     pub topic: String,
     /// The number of failures that have been recorded for this event.
     pub attempts: i32,
+    /// The record's timestamp, or the time of its delivery if it has none.
+    pub sent_at: SystemTime,
     pub(crate) trace_context: Option<String>,
 }
 
@@ -47,4 +51,11 @@ impl ReceivedEvent {
     pub fn context(&self) -> Context {
         crate::trace::parse(self.trace_context.as_deref().unwrap_or_default())
     }
+}
+
+/// Converts seconds since 1970, which are exact only to PostgreSQL's microseconds. A time out of range becomes 1970.
+pub(crate) fn time_of(seconds: f64) -> SystemTime {
+    SystemTime::UNIX_EPOCH
+        .checked_add(Duration::from_micros((seconds * 1e6).round() as u64))
+        .unwrap_or(SystemTime::UNIX_EPOCH)
 }

@@ -4,3 +4,4 @@ pub mod inbox;
 pub mod outbox;
 pub mod received;
 pub mod scheduled;
+pub mod worker;

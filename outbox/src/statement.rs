@@ -1,7 +1,7 @@
 //! The statements, the same for every driver.
 
 use crate::event::{Event, Payload};
-use crate::{Due, Selector, Table};
+use crate::{Due, Isolation, Selector, Table};
 
 /// Rows of one INSERT: six parameters each, of the 65,535 that Postgres allows.
 pub(crate) const ROWS_MAX: usize = 1000;
@@ -13,6 +13,9 @@ pub(crate) const INBOX: &str = "\"inbox\"";
 /// The default tables, as names for [`Table::new`].
 pub(crate) const RECEIVED: &str = "received_events";
 pub(crate) const SCHEDULED: &str = "scheduled_events";
+
+/// A received event's time of sending, in seconds since 1970.
+const SENT_AT: &str = "date_part('epoch', coalesce(record_time, received_at)) AS sent_at";
 
 const EVENT_COLUMNS: &str = "id, aggregatetype, aggregateid, type, payload, tracingspancontext";
 
@@ -41,12 +44,12 @@ pub(crate) fn remember(table: &str) -> String {
 
 /// Takes as many events as parameter 1 allows, and decodes their keys and payloads.
 pub(crate) fn take(table: &Table) -> String {
-    decoded(&format!("{}($1)", table.function("take")))
+    decoded(&format!("{}($1)", table.function("take")), SENT_AT)
 }
 
 /// As [`take`], but parameter 1 has the event types, and parameter 2 the number.
 pub(crate) fn take_types(table: &Table) -> String {
-    decoded(&format!("{}($1, $2)", table.function("take_types")))
+    decoded(&format!("{}($1, $2)", table.function("take_types")), SENT_AT)
 }
 
 /// Requests the event types in parameter 1, and returns messages for the log.
@@ -54,12 +57,42 @@ pub(crate) fn request(table: &Table) -> String {
     format!("SELECT {}($1)", table.function("request"))
 }
 
-fn decoded(call: &str) -> String {
+/// Begins a transaction at this level, or else at the connection's default.
+pub(crate) fn begin(isolation: Option<Isolation>) -> &'static str {
+    match isolation {
+        None => "BEGIN",
+        Some(Isolation::ReadCommitted) => "BEGIN ISOLATION LEVEL READ COMMITTED",
+        Some(Isolation::RepeatableRead) => "BEGIN ISOLATION LEVEL REPEATABLE READ",
+        Some(Isolation::Serializable) => "BEGIN ISOLATION LEVEL SERIALIZABLE",
+    }
+}
+
+/// Requests the types in parameter 1, gives up those in parameter 2, and returns messages for the log.
+pub(crate) fn heartbeat(table: &Table) -> String {
+    format!("SELECT {}($1, given_up => $2)", table.function("heartbeat"))
+}
+
+/// Returns the statements that end an attempt. The parameters are those of [`next`], and the number of sessions.
+pub(crate) fn session(table: &Table) -> String {
+    format!("SELECT commit_sql FROM {}($1, $2, $3, $4)", table.function("session"))
+}
+
+/// Begins an attempt. The parameters are the types, their batch sizes, and the time limit in seconds.
+pub(crate) fn next(table: &Table) -> String {
+    decoded(&format!("{}($1, $2, $3)", table.function("next")), "sent_at, attempt")
+}
+
+/// Records an outcome. The parameters are the events' `seq`, the attempt's id, the outcome, the reason and the delay.
+pub(crate) fn report(table: &Table) -> String {
+    format!("SELECT {}($1, $2, $3, $4, $5)", table.function("report"))
+}
+
+fn decoded(call: &str, further_columns: &str) -> String {
     let [key, payload] = ["key", "payload"].map(|column| {
         format!("CASE encoding WHEN 'base64' THEN decode({column}, 'base64') ELSE convert_to({column}, 'UTF8') END")
     });
     let columns = "seq, id, type, headers, topic, attempts, tracingspancontext";
-    format!("SELECT {columns}, {key} AS key, {payload} AS payload FROM {call}")
+    format!("SELECT {columns}, {further_columns}, {key} AS key, {payload} AS payload FROM {call}")
 }
 
 /// Records a failure. The parameters are the event's `seq` and the reason.

@@ -1,4 +1,7 @@
-//! Handling the events that a subscription delivers, with sqlx.
+//! Taking events in a transaction of the caller's own, with sqlx.
+//!
+//! Prefer [`worker`](crate::sqlx::worker). Here, nothing keeps a handler from committing the removal of an event that it has not
+//! handled, and a handler cannot postpone or discard an event.
 //!
 //! ```no_run
 //! use pillion_outbox::sqlx::{outbox, received};
@@ -34,6 +37,7 @@
 use ::sqlx::postgres::PgRow;
 use ::sqlx::{AssertSqlSafe, PgConnection, Postgres, Row as _, Transaction};
 
+use crate::received_event::time_of;
 use crate::statement::{self, RECEIVED};
 use crate::{Error, ReceivedEvent, RequestError, Table};
 
@@ -157,7 +161,7 @@ fn explain(error: ::sqlx::Error) -> RequestError {
     if is_undefined_function { RequestError::FunctionsOutdated } else { Error::from(error).into() }
 }
 
-fn decode(row: &PgRow) -> Result<ReceivedEvent, Error> {
+pub(crate) fn decode(row: &PgRow) -> Result<ReceivedEvent, Error> {
     Ok(ReceivedEvent {
         seq: row.try_get("seq")?,
         id: row.try_get("id")?,
@@ -167,6 +171,7 @@ fn decode(row: &PgRow) -> Result<ReceivedEvent, Error> {
         headers: row.try_get("headers")?,
         topic: row.try_get("topic")?,
         attempts: row.try_get("attempts")?,
+        sent_at: time_of(row.try_get("sent_at")?),
         trace_context: row.try_get("tracingspancontext")?,
     })
 }

@@ -10,3 +10,4 @@ mod service;
 #[cfg(feature = "sqlx")]
 mod sqlx;
 mod tracing;
+mod worker;

@@ -47,3 +47,18 @@ async fn moving_retries_a_rejected_event_and_a_time_out_of_range_is_an_error() -
     assert!(table.reschedule(&transaction, &event, Due::After(Duration::MAX)).await.is_err());
     Ok(())
 }
+
+#[tokio::test]
+async fn an_event_in_a_new_trace_has_an_empty_context() -> Result<()> {
+    let (_server, mut client) = database().await?;
+    client.batch_execute(&scheduled_table("scheduled_events", "jsonb")).await?;
+    let event = Event::new("report", "daily", "ReportDue").trace_context(CONTEXT).in_new_trace();
+    let transaction = client.transaction().await?;
+    scheduled::schedule(&transaction, event.clone(), Due::After(Duration::from_hours(24))).await?;
+    pillion_outbox::outbox::insert(&transaction, event).await?;
+    transaction.commit().await?;
+    for table in ["scheduled_events", "outbox"] {
+        assert_eq!(rows(&client, table).await?[0].4.as_deref(), Some(""));
+    }
+    Ok(())
+}

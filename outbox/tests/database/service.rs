@@ -52,10 +52,12 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
         include_str!("../../../cdc/src/subscription/migrations/003_event_types.sql"),
         include_str!("../../../cdc/src/subscription/migrations/004_worker_version.sql"),
         include_str!("../../../cdc/src/subscription/migrations/007_queue.sql"),
+        include_str!("../../../cdc/src/subscription/migrations/008_outcomes.sql"),
         "END $migration$;\n",
         include_str!("../../../cdc/src/subscription/queue.sql"),
         include_str!("../../../cdc/src/subscription/types.sql"),
         include_str!("../../../cdc/src/subscription/workers.sql"),
+        include_str!("../../../cdc/src/subscription/outcomes.sql"),
         include_str!("../../../cdc/src/subscription/revision.sql"),
     )
     .to_owned();
