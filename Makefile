@@ -174,7 +174,7 @@ test-balances: test-needs ## Check subscriptions and scheduled events under seed
 test-year: test-needs ## Put one deployment through a seeded year of lost slots, failovers, upgrades and restores; SEEDS=0..10, JOBS=1, EVENTS=DropSlot,Upgrade, PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
 	SEEDS="$(or $(SEEDS),0..10)" JOBS="$(JOBS)" EVENTS="$(EVENTS)" PILLION="$(abspath $(PILLION))" \
-		$(cargo-debug) test --test balances -- --nocapture year::
+		$(cargo-debug) test --test balances -- --nocapture --include-ignored year::
 
 test-patroni: test-needs ## Install Patroni and etcd, and test a restart, two switchovers and a failover; needs micromamba; VERSIONS="15 18", PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
@@ -372,7 +372,7 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
 
-bench-workers: ## Measure each worker's events per second beside Graphile Worker and a bare DELETE loop; ROUNDS=3, ONLY="node go", PILLION=program
+bench-workers: ## Measure each worker's events per second beside Graphile Worker, with single events and with batches; ROUNDS=3, ONLY="node go", PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=workers.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--languages $(ONLY))
 

@@ -164,8 +164,13 @@ impl Proxy {
 
     /// Leads to another server from now on, as a changed DNS record does, and cuts every connection.
     pub fn redirect(&self, upstream: SocketAddr) {
-        *lock(&self.shared.upstream) = upstream;
+        self.redirect_new_connections(upstream);
         self.cut();
+    }
+
+    /// Leads to another server from now on. The open connections stay with the former one.
+    pub fn redirect_new_connections(&self, upstream: SocketAddr) {
+        *lock(&self.shared.upstream) = upstream;
     }
 
     /// Cuts every connection.

@@ -17,6 +17,7 @@ use super::outbox::{migrate, replay_late, send_too_large};
 use super::releases::remove_handler;
 use super::service::ROLES;
 use super::staging::deploy_staging;
+use super::switch::{switch_database, switch_server};
 use super::{RARE_KEYS, Year, checks, command, retention};
 use crate::databases::{count, until_caught_up, until_none, until_some};
 use crate::workload::{KEYS, pause};
@@ -49,7 +50,8 @@ events! {
     DropSlot => drop_slot,
     InvalidateSlot => invalidate_slot,
     Promote => promote,
-    PlannedSwitch => switch_as_planned,
+    PlannedSwitch => switch_server,
+    PlannedSwitchOfDatabase => switch_database,
     LoseCommit => lose_commit,
     Upgrade => upgrade,
     RestoreDump => restore_dump,
@@ -142,26 +144,6 @@ async fn promote(year: &mut Year) -> Result<()> {
     retention::resume_expiry(year).await?;
     year.services[0].replace_database(standby);
     maybe_interrupt(year).await
-}
-
-/// The primary becomes read-only and ends its sessions. Pillion has reconnected to it when the address changes.
-async fn switch_as_planned(year: &mut Year) -> Result<()> {
-    let service = &mut year.services[0];
-    let standby = service.database.standby("standby", &STANDBY).await?;
-    service.disconnect_clients().await?;
-    service.execute("ALTER SYSTEM SET default_transaction_read_only = on").await?;
-    service.execute("SELECT pg_reload_conf()").await?;
-    until_some(&service.database, "pg_settings WHERE name = 'default_transaction_read_only' AND setting = 'on'")
-        .await?;
-    service.disconnect_pillion().await?;
-    service.reconnect_pillion();
-    until_some(&service.database, "pg_replication_slots WHERE active AND slot_type = 'logical'").await?;
-    standby.catch_up_with(&service.database).await?;
-    standby.promote().await?;
-
-    retention::resume_expiry(year).await?;
-    let _former = year.services[0].replace_database(standby);
-    year.until_caught_up().await
 }
 
 /// Makes the first service's connector recover, so that no later recovery compares earlier rows.

@@ -12,6 +12,7 @@ mod releases;
 mod retention;
 mod service;
 mod staging;
+mod switch;
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -58,6 +59,7 @@ struct Year {
 }
 
 #[test]
+#[ignore = "downloads psycopg: make test-year"]
 fn every_event_takes_effect_once_and_in_order_without_a_repair() -> Result<()> {
     let jobs = crate::variable("JOBS").map_or(Ok(1), |jobs| jobs.parse()).context("JOBS must be a number")?;
     let (seeds, failures) = (Mutex::new(crate::seeds()?), Mutex::new(Vec::new()));

@@ -56,6 +56,12 @@ pub(super) async fn deploy_next(year: &mut Year) -> Result<()> {
     Ok(())
 }
 
+/// Starts the workers of the first service's current release again.
+pub(super) async fn deploy_current(year: &mut Year) -> Result<()> {
+    let (_, workers) = release(year.release.saturating_sub(1));
+    year.services[0].deploy(workers, &mut year.random).await
+}
+
 /// Deploys workers for every type, so that all events must take effect.
 pub(super) async fn deploy_all_handlers(year: &mut Year) -> Result<()> {
     for service in &mut year.services {

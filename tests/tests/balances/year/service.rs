@@ -91,6 +91,10 @@ impl Service {
         std::mem::replace(&mut self.workers, workers).kill().await
     }
 
+    pub(super) async fn stop_workers(&mut self) -> Result<()> {
+        self.workers.kill().await
+    }
+
     pub(super) fn start_senders(&mut self, random: &mut StdRng) {
         self.senders = Clients::paced(&url(&self.for_clients), &SENDERS, 400, random);
     }
@@ -158,7 +162,7 @@ impl Service {
         Ok(())
     }
 
-    /// Puts another server behind the same addresses, and returns the former one. Open connections stay with it.
+    /// Puts another server behind the same addresses, cuts the connections, and returns the former one.
     pub(super) fn replace_database(&mut self, database: Server) -> Server {
         self.for_clients.redirect(address(&database));
         self.for_pillion.redirect(address(&database));
