@@ -6,7 +6,6 @@ For each library, a program in `sending` commits one event and one scheduled eve
 key. It also cancels a scheduled event, and rolls back a second transaction. Django's own tests make its assertions.
 """
 
-import shutil
 import signal
 import sys
 from pathlib import Path
@@ -37,7 +36,6 @@ def check(pillion, language, folder):
     file, libraries = PROGRAMS[language]
     service = folder / "service"
     service.mkdir()
-    shutil.copy(HERE / "sending/schema.prisma", service)
     build = ROOT / "tests/tests/subscriptions/build_worker.sh"
     command = run([build, pillion, language, HERE / "sending" / file, service, "libraries"], seconds=1200).splitlines()
 

@@ -79,7 +79,6 @@ def literal(text):
 def build(pillion, language, folder):
     """Returns the command of a language's test service."""
     folder.mkdir()
-    shutil.copy(ROOT / "tests/workers/sending/schema.prisma", folder)
     tests = ROOT / "tests/tests/subscriptions"
     command = [tests / "build_worker.sh", pillion, language, tests / "services" / SERVICES[language], folder]
     return run([*command, "libraries"], seconds=1200).splitlines()

@@ -311,7 +311,7 @@ class Worker {
     const measurement = this.#telemetry?.start(name, events, typeof entry !== "function");
 
     const handleAndCommit = async () => {
-      const db = slot.orm ?? attempt.lend();
+      const db = slot.orm ?? attempt.client;
       if (measurement?.isNewContext) await shareTraceContext(connection.client);
       noteProgress();
       await attempts.run(attempt, () => (typeof entry === "function" ? entry(db, events[0]) : entry.handler(db, events)));
@@ -514,6 +514,7 @@ class Attempt {
     this.#connection = connection;
     this.#timeLimitMs = timeLimitMs;
     this.#deadline = performance.now() + timeLimitMs;
+    this.client = this.lend();
   }
 
   get isOverdue() {
@@ -642,7 +643,7 @@ class HandlerPool extends pg.Pool {
   query(...parameters) {
     const attempt = attempts.getStore();
     if (attempt?.slot !== this.#slot) return refuse(lateStatement(), parameters);
-    return Reflect.apply(attempt.lend().query, undefined, parameters);
+    return Reflect.apply(attempt.client.query, undefined, parameters);
   }
 }
 

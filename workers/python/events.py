@@ -472,9 +472,11 @@ class Worker:
                 handlers = [_HandlerSlot(self).start(on_main_thread=not n) for n in range(self.concurrency)]
                 self._slots = self._slots + handlers
             self._slots = [self._check(slot) for slot in self._slots]
-            self._idle.poll(wakes_all=self._is_stopping)
-            if self._is_stopping and all(slot.has_ended and not slot.retired_at for slot in self._slots):
-                break
+            self._idle.poll()
+            if self._is_stopping:
+                self._idle.wake_all()
+                if all(slot.has_ended and not slot.retired_at for slot in self._slots):
+                    break
             wait([self._ready] if not self._ready.done() else [self.done], 0.1)
         for slot in self._slots:
             slot.retire("the worker has stopped")
@@ -552,6 +554,7 @@ class _Slot:
         if connection := self._connection:
             connection.cut()
         self._interrupt()
+        self.worker._idle.wake_all()
 
     async def work(self, connection: _Connection, session: dict[str, str]) -> None:
         raise NotImplementedError
@@ -738,11 +741,14 @@ class _IdleSlots:
             if self._waiting:
                 self._waiting.pop().set_result(None)
 
-    def poll(self, wakes_all: bool) -> None:
+    def wake_all(self) -> None:
+        with self._lock:
+            while self._waiting:
+                self._waiting.pop().set_result(None)
+
+    def poll(self) -> None:
         if time.monotonic() >= self._polled_at + self.poll_seconds:
             self._polled_at = time.monotonic()
-            self.wake_another()
-        while wakes_all and self._waiting:
             self.wake_another()
 
 

@@ -44,6 +44,7 @@ node)
     words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$file")
   elif [[ -n $libraries ]]; then
     "${install[@]}" pg@8.23.1 typeorm@1 drizzle-orm@0.45.4 {prisma,@prisma/client,@prisma/adapter-pg}@7.10.1 >&2
+    cp "$examples/../tests/workers/sending/schema.prisma" .
     # Generating a client does not need the schema engine, which Prisma would download.
     PRISMA_SCHEMA_ENGINE_BINARY=$(type -P false) CHECKPOINT_DISABLE=1 node_modules/.bin/prisma generate >&2
     words=(node "$file")

@@ -35,9 +35,11 @@ def sql(text):
 
 
 def wait_for_release():
-    while not os.path.exists(os.environ["RELEASE_FILE"]):
+    while True:
         with contextlib.suppress(BaseException):
-            time.sleep(0.05)
+            while not os.path.exists(os.environ["RELEASE_FILE"]):
+                time.sleep(0.05)
+            return
 
 
 def run_late(cursor, text):

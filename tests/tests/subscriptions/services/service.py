@@ -140,9 +140,11 @@ library = SqlAlchemy() if LIBRARY.startswith("sqlalchemy") else Psycopg()
 
 
 async def wait_for_release():
-    while not os.path.exists(os.environ["RELEASE_FILE"]):
-        with contextlib.suppress(BaseException):
-            await resolved((asyncio if IS_ASYNC else time).sleep(0.05))
+    while True:
+        with contextlib.suppress(asyncio.CancelledError if IS_ASYNC else BaseException):
+            while not os.path.exists(os.environ["RELEASE_FILE"]):
+                await resolved((asyncio if IS_ASYNC else time).sleep(0.05))
+            return
 
 
 async def run_late(db, text):
