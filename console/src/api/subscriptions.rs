@@ -168,6 +168,7 @@ fn summary(
         pending: queue.map(|queue| queue.pending),
         pending_max: config.pending_max,
         failing: queue.map(|queue| queue.failing),
+        postponed: queue.map(|queue| queue.postponed),
         in_topics: snapshot.backlog_in_topics(),
         oldest_age_ms: snapshot.oldest_unhandled().map(|age| age.as_millis() as u64),
         types: types.iter().take(types_max).cloned().collect(),
