@@ -30,7 +30,7 @@ jobs:
       PILLION: target/release/pillion
       NPM_SCOPE: ${{ vars.NPM_SCOPE }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: ./.github/actions/languages
       - name: Build on Debian 12
         # The tests and the figures are from its glibc, and the images take their libraries from it.
@@ -49,7 +49,7 @@ jobs:
         if: github.event_name == 'push'
         run: test "$("$PILLION" --version)" = "pillion ${GITHUB_REF_NAME#v}"
       - run: make dist test-packages
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
           path: target/dist/
@@ -69,9 +69,9 @@ jobs:
     env:
       MACHINE: ${{ matrix.machine }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - uses: ./.github/actions/languages
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: ${{ matrix.machine }}-unknown-linux-gnu
           path: target/dist
@@ -110,7 +110,7 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: artifacts
       - name: Tag the images for both architectures
