@@ -127,7 +127,8 @@ fn s3(builder: AmazonS3Builder, allows_instance: bool) -> Result<Arc<dyn ObjectS
         .with_config(Key::Client(ClientConfigKey::NoSystemCertificates), (is_plain && has_keys).to_string())
         // Google Cloud Storage's S3 API and some others lack DeleteObjects.
         .with_disable_bulk_delete(true)
-        .with_retry(RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(20), ..RetryConfig::default() })
+        // The retries outlast the limit of one attempt, so that a stalled request is repeated.
+        .with_retry(RetryConfig { max_retries: 4, retry_timeout: Duration::from_secs(100), ..RetryConfig::default() })
         .build();
     Ok(Arc::new(built.map_err(|error| crate::store::reason(&error))?))
 }

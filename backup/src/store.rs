@@ -17,8 +17,8 @@ use crate::config::BackupConfig;
 use crate::destination::Destination;
 use crate::error::{BackupError, Result};
 
-/// The limit of one request with its retries. It also covers a network file system that hangs.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// The limit of one request with its retries, in which two stalled attempts fit. It also covers a network file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(200);
 
 /// An object in a listing.
 pub(crate) struct Listed {
@@ -242,6 +242,9 @@ impl Store {
         };
         if let Some(endpoint) = endpoint.as_ref().filter(|_| status.is_none()) {
             reason = format!("{endpoint}: {reason}");
+        }
+        if action == "list" && reason.contains("(NoSuchKey)") {
+            reason.push_str("; if the endpoint has the bucket's name, remove it there");
         }
         let is_transient = status.is_none_or(|status| matches!(status.as_u16(), 408 | 429 | 500..));
         Err(BackupError::Store { action, location: self.location(key), reason, is_transient })

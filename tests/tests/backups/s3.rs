@@ -116,3 +116,38 @@ async fn a_bucket_gets_the_checksums_that_it_requires_and_its_message_is_shown()
     assert!(error.contains("No room for ***"), "{error}");
     Ok(())
 }
+
+/// Lists the backups on a server that answers each request with this response, after it has ignored some.
+async fn list_with(ignored_requests: usize, status: u16, body: &'static str) -> Result<String> {
+    let (mut scene, listener) = (scene(&HeldPort::any()?)?, TcpListener::bind("127.0.0.1:0").await?);
+    scene.url = format!("s3://bucket/shop?endpoint=http://{}", listener.local_addr()?);
+    scene.variables.push(("AWS_TIMEOUT", "21s"));
+    tokio::spawn(async move {
+        let mut connections = Vec::new();
+        while let Ok((connection, _)) = listener.accept().await {
+            let (mut connection, mut head) = (BufReader::new(connection), String::new());
+            while connection.read_line(&mut head).await? > 2 {}
+            if connections.len() >= ignored_requests {
+                let headers = format!("connection: close\r\ncontent-length: {}", body.len());
+                connection.write_all(format!("HTTP/1.1 {status} -\r\n{headers}\r\n\r\n{body}").as_bytes()).await?;
+            }
+            connections.push(connection);
+        }
+        anyhow::Ok(())
+    });
+    scene.command("backup list").fail().await
+}
+
+#[tokio::test]
+async fn an_endpoint_with_the_buckets_name_gets_advice() -> Result<()> {
+    let error = list_with(0, 404, "<Error><Code>NoSuchKey</Code></Error>").await?;
+    assert!(error.contains("if the endpoint has the bucket's name"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_stalled_request_is_repeated() -> Result<()> {
+    let error = list_with(1, 400, "<Error><Code>SecondAttempt</Code></Error>").await?;
+    assert!(error.contains("SecondAttempt"), "{error}");
+    Ok(())
+}
