@@ -1,9 +1,12 @@
 //! Postponed and discarded events in the operator's commands, the problems, the timeline and the metrics.
 
-use anyhow::Result;
-use pillion_test_kit::{Program, http, wait_for};
-use pillion_test_postgres::HeldPort;
+use anyhow::{Context, Result};
+use pillion_test_kit::postgres::connect;
+use pillion_test_kit::{Pillion, Program, http, wait_for};
+use pillion_test_postgres::{HeldPort, Server};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 
 use crate::scene::{Scene, until_shown, words};
 
@@ -163,5 +166,37 @@ async fn the_metrics_count_each_handled_types_events_under_a_bounded_number_of_n
     until_measured(&console, counts, |counts| counts == [300.0, 103.0 * 300.0]).await?;
     let metrics = http::get(&console.address().to_string(), "/metrics").await?.text;
     assert_eq!(metrics.matches("\npillion_subscription_type_pending_events{").count(), 101);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_test_makes_the_matching_postponed_events_and_paused_types_due() -> Result<()> {
+    let (folder, server) = (tempfile::tempdir()?, Server::start().await?);
+    Pillion::new("init billing").current_dir(&folder).succeed().await?;
+    let dev = Pillion::new("dev --listen 127.0.0.1:0 --test-control").set(["ui.listen=none", "log.min.free.bytes=0"]);
+    let running = dev.current_dir(&folder).envs([("PILLION_POSTGRES_BINARIES", server.binaries())]).start().await?;
+    let log = running.log_with("Test control ").await?;
+    let control = log.lines().find_map(|line| line.strip_prefix("Test control ")).context("the control's line")?;
+    let control: Value = serde_json::from_str(control)?;
+    let database = connect(control["services"]["billing"]["url"].as_str().context("the service's URL")?).await?;
+    let delays = "SET search_path = pillion;
+        INSERT INTO received_events (key, type, topic, partition, record_offset)
+        VALUES ('a', 'Placed', 'orders', 0, 0), ('b', 'Placed', 'orders', 0, 1), ('c', 'Paid', 'orders', 0, 2);
+        SELECT received_events_report('{1,2}', NULL, 'postponed', NULL, 3600), received_events_report('{3}', NULL, 'paused', NULL, 3600)";
+    database.batch_execute(delays).await?;
+
+    let take = "SELECT key FROM received_events_take_types('{Placed,Paid}')";
+    for (event_type, key, due) in
+        [(Some("Paid"), Some("a"), ""), (None, Some("a"), "a"), (None, Some("c"), "c"), (None, None, "b")]
+    {
+        let mut stream = TcpStream::connect(format!("127.0.0.1:{}", control["port"])).await?;
+        let request =
+            json!({ "secret": control["secret"], "command": "make-due", "event_type": event_type, "key": key });
+        stream.write_all(format!("{request}\n").as_bytes()).await?;
+        let mut response = String::new();
+        BufReader::new(stream).read_line(&mut response).await?;
+        assert_eq!(serde_json::from_str::<Value>(&response)?, json!({ "result": due.len() }));
+        assert_eq!(words(&database, &format!("{take}; {take}")).await?, due);
+    }
     Ok(())
 }
