@@ -31,7 +31,7 @@ func send(tx events.Tx, name string, result error) error {
 	var service events.Service
 	ctx, payload, at := context.Background(), map[string]int{"a": 1}, time.Now().Add(time.Hour)
 	must(0, service.Emit(ctx, tx, "order", name, "Sent", payload))
-	must(0, service.Schedule(ctx, tx, "order", name, "Kept", payload, at))
+	must(0, service.Schedule(ctx, tx, "order", &name, "Kept", payload, at, events.NewTrace))
 	must(0, service.Schedule(ctx, tx, "order", name, "Cancelled", nil, at))
 	if !must(service.Cancel(ctx, tx, "order", name, "Cancelled")) || must(service.Cancel(ctx, tx, "order", name, "Cancelled")) {
 		log.Fatal("Cancel has returned a wrong result")
