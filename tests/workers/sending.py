@@ -24,7 +24,7 @@ PROGRAMS = {
     "django": ("django_tests.py", []),
     "node": ("send.mjs", ["drizzle", "pg pool", "prisma", "typeorm"]),
     "go": ("send.go", ["database/sql", "gorm", "pgxpool"]),
-    "java": ("Send.java", ["jdbc"]),
+    "java": ("Send.java", ["jdbc", "spring"]),
 }
 EFFECTS = """SELECT concat_ws(' ', aggregateid, type, payload) FROM (
     SELECT aggregateid, type, payload FROM pillion.outbox UNION ALL

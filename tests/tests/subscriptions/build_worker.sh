@@ -55,16 +55,26 @@ node)
   ;;
 go)
   cp "$examples"/workers/go.{mod,sum} .
-  [[ -z $libraries ]] || go get gorm.io/gorm@v1.31.2 gorm.io/driver/postgres@v1.6.3 >&2
+  [[ -z $libraries ]] || go get gorm.io/gorm@v1.31.2 gorm.io/driver/postgres@v1.6.3 go.opentelemetry.io/otel/sdk/metric@v1.48.0 >&2
   go vet ./... && go build -o worker . || exit
   words=("$PWD/worker")
   ;;
 java)
   classpath=$PWD
-  for artifact in org.postgresql:postgresql:42.7.15 io.opentelemetry:opentelemetry-{api,context,common}:1.69.1; do
+  for artifact in io.opentelemetry:opentelemetry-{api,context,common}:1.69.1; do
     classpath+=:$(jar "$artifact")
   done
-  javac -Xlint:all -Werror -cp "$classpath" pillion/Events.java "$file"
+  # The worker must compile without the driver, Spring and a pool.
+  javac -Xlint:all -Werror -cp "$classpath" pillion/Events.java
+  artifacts=(org.postgresql:postgresql:42.7.15)
+  [[ -z $libraries ]] || artifacts+=(org.springframework:spring-{jdbc,tx,context,aop,beans,core}:7.1.0 commons-logging:commons-logging:1.4.0
+    org.jspecify:jspecify:1.0.1 com.zaxxer:HikariCP:7.1.0 org.slf4j:slf4j-{api,nop}:2.0.20
+    tools.jackson.core:jackson-{core,databind}:3.3.0 com.fasterxml.jackson.core:jackson-annotations:2.23
+    io.opentelemetry:opentelemetry-sdk{,-common,-logs,-metrics,-trace,-testing}:1.69.1)
+  for artifact in "${artifacts[@]}"; do
+    classpath+=:$(jar "$artifact")
+  done
+  javac -Xlint:all -Werror -cp "$classpath" "$file"
   words=(java -Xmx128M ${traced:+"-javaagent:$(jar io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0)"} -cp "$classpath" "$(basename "$file" .java)")
   ;;
 esac
