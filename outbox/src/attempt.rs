@@ -4,12 +4,19 @@
 //! The handler gets the driver's own transaction by reference, so it cannot consume that, and its inner transactions are
 //! savepoints.
 
-use crate::{Attempt, Error, ReceivedEvent, Unhandled, WorkerError, WorkerOptions, statement};
+use crate::{Attempt, Error, Isolation, ReceivedEvent, Unhandled, WorkerError, WorkerOptions, statement};
 
 /// The most takes in one call. Above READ COMMITTED, a take fails if another worker has committed since its snapshot.
 const TAKES_MAX: u32 = 20;
 /// The SQLSTATEs `serialization_failure` and `deadlock_detected`.
 const CONFLICTS: [&str; 2] = ["40001", "40P01"];
+
+/// The statements that end an attempt on one connection, and restore its settings.
+#[derive(Debug)]
+pub(crate) struct Endings {
+    pub(crate) commit_sql: String,
+    pub(crate) rollback_sql: String,
+}
 
 /// A driver's open transaction. Dropping it rolls it back.
 pub(crate) trait Transaction {
@@ -33,7 +40,7 @@ pub(crate) trait Transaction {
 pub(crate) async fn handle_next<T: Transaction>(
     mut transaction: T,
     options: &WorkerOptions,
-    commit_sql: &str,
+    endings: &Endings,
     handler: impl AsyncFnOnce(&mut T, &[ReceivedEvent]) -> Result<(), Unhandled>,
 ) -> Result<Option<Attempt>, WorkerError> {
     let taken = take(&mut transaction, options).await?;
@@ -47,10 +54,11 @@ pub(crate) async fn handle_next<T: Transaction>(
     let mut outcome = handler(&mut transaction, &events).await;
     if outcome.is_ok() {
         // The driver still has to end a transaction, so an empty one follows.
-        outcome = transaction.run(&format!("{commit_sql}; BEGIN")).await.map_err(Unhandled::from);
+        outcome = transaction.run(&format!("{}; BEGIN", endings.commit_sql)).await.map_err(Unhandled::from);
     }
     if let Err(unhandled) = &outcome {
-        transaction.run("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+        transaction.run(&endings.rollback_sql).await?;
+        transaction.run(statement::begin(Some(Isolation::ReadCommitted))).await?;
         let seqs = Vec::from_iter(events.iter().map(|event| event.seq));
         transaction.report(options, &seqs, id, unhandled).await?;
     }

@@ -74,7 +74,7 @@ pub(crate) fn heartbeat(table: &Table) -> String {
 
 /// Returns the statements that end an attempt. The parameters are those of [`next`], and the number of sessions.
 pub(crate) fn session(table: &Table) -> String {
-    format!("SELECT commit_sql FROM {}($1, $2, $3, $4)", table.function("session"))
+    format!("SELECT commit_sql, rollback_sql FROM {}($1, $2, $3, $4)", table.function("session"))
 }
 
 /// Begins an attempt. The parameters are the types, their batch sizes, and the time limit in seconds.

@@ -86,7 +86,7 @@ pub async fn heartbeat(client: &mut Client, options: &WorkerOptions) -> Result<V
 pub struct Session<'a> {
     client: &'a mut Client,
     options: &'a WorkerOptions,
-    commit_sql: String,
+    endings: attempt::Endings,
 }
 
 impl<'a> Session<'a> {
@@ -105,10 +105,10 @@ impl<'a> Session<'a> {
             ];
             let row = transaction.query_typed_one(&statement::session(&options.table), &parameters).await?;
             transaction.commit().await?;
-            Ok(row.try_get(0)?)
+            Ok(attempt::Endings { commit_sql: row.try_get(0)?, rollback_sql: row.try_get(1)? })
         };
-        let commit_sql = read.await.map_err(WorkerError::of_session)?;
-        Ok(Self { client, options, commit_sql })
+        let endings = read.await.map_err(WorkerError::of_session)?;
+        Ok(Self { client, options, endings })
     }
 
     /// Takes the next event or batch, and calls the handler in its transaction. If the handler returns `Ok`, that
@@ -127,7 +127,7 @@ impl<'a> Session<'a> {
         handler: impl AsyncFnOnce(&mut Transaction<'_>, &[ReceivedEvent]) -> Result<(), Unhandled>,
     ) -> Result<Option<Attempt>, WorkerError> {
         let transaction = begin(self.client, self.options.isolation).await?;
-        attempt::handle_next(transaction, self.options, &self.commit_sql, handler).await
+        attempt::handle_next(transaction, self.options, &self.endings, handler).await
     }
 }
 

@@ -84,7 +84,7 @@ pub async fn heartbeat(connection: &mut PgConnection, options: &WorkerOptions) -
 pub struct Session<'a> {
     connection: &'a mut PgConnection,
     options: &'a WorkerOptions,
-    commit_sql: String,
+    endings: attempt::Endings,
 }
 
 impl<'a> Session<'a> {
@@ -95,17 +95,17 @@ impl<'a> Session<'a> {
     pub async fn open(connection: &'a mut PgConnection, options: &'a WorkerOptions) -> Result<Self, WorkerError> {
         let read = async {
             let mut transaction = begin(connection, options.isolation).await?;
-            let query = ::sqlx::query_scalar(AssertSqlSafe(statement::session(&options.table)))
+            let query = ::sqlx::query_as(AssertSqlSafe(statement::session(&options.table)))
                 .bind(&options.types)
                 .bind(&options.batch_sizes)
                 .bind(options.time_limit.as_secs_f64())
                 .bind(options.concurrency);
-            let commit_sql = query.fetch_one(&mut *transaction).await?;
+            let (commit_sql, rollback_sql) = query.fetch_one(&mut *transaction).await?;
             transaction.commit().await?;
-            Ok(commit_sql)
+            Ok(attempt::Endings { commit_sql, rollback_sql })
         };
-        let commit_sql = read.await.map_err(WorkerError::of_session)?;
-        Ok(Self { connection, options, commit_sql })
+        let endings = read.await.map_err(WorkerError::of_session)?;
+        Ok(Self { connection, options, endings })
     }
 
     /// Takes the next event or batch, and calls the handler in its transaction. If the handler returns `Ok`, that
@@ -124,7 +124,7 @@ impl<'a> Session<'a> {
         handler: impl AsyncFnOnce(&mut PgTransaction<'_>, &[ReceivedEvent]) -> Result<(), Unhandled>,
     ) -> Result<Option<Attempt>, WorkerError> {
         let transaction = begin(self.connection, self.options.isolation).await?;
-        attempt::handle_next(transaction, self.options, &self.commit_sql, handler).await
+        attempt::handle_next(transaction, self.options, &self.endings, handler).await
     }
 }
 

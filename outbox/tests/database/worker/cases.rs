@@ -78,7 +78,7 @@ async fn a_handler_that_ends_or_breaks_its_transaction_fails_without_an_effect()
         ("COMMIT AND CHAIN", "must not commit"),
         ("ROLLBACK", "has ended the transaction"),
         ("ROLLBACK; BEGIN; INSERT INTO effects VALUES ('later')", "pillion_attempt"),
-        ("SELECT 1 / 0", "division by zero"),
+        ("SELECT pg_advisory_lock(7); SELECT 1 / 0", "division by zero"),
         (INSERT, "duplicate key"),
     ];
     for (failures, (statements, cause)) in (1..).zip(cases) {
@@ -100,6 +100,7 @@ async fn a_handler_that_ends_or_breaks_its_transaction_fails_without_an_effect()
         let failing = format!("received_events WHERE seq = 1 AND attempts = {} AND error IS NOT NULL", 2 * failures);
         assert_eq!((count(&operator, &failing).await?, count(&operator, "effects").await?), (1, 0), "{statements}");
     }
+    assert_eq!(count(&operator, "pg_locks WHERE locktype = 'advisory'").await?, 0);
     assert_eq!(seqs(attempt(&mut session, INSERT, Ok(())).await?), [1]);
     assert_eq!(count(&operator, "effects").await?, 1);
     Ok(())
