@@ -153,6 +153,17 @@ def check_silence(console, expected_traces):
     expect("the number of replies", sql("SELECT count(*) FROM pillion.outbox WHERE type = 'InvoiceCreated'"), "6")
 
 
+def check_batch(console):
+    """The events of a batch keep their own traces, and the span of their handler links to each."""
+    traces = [os.urandom(16).hex() for _ in range(2)]
+    rows = ", ".join(f"('{trace}', 'traceparent=00-{trace}-00f067aa0ba902b7-01')" for trace in traces)
+    sql(f"""INSERT INTO pillion.received_events (type, key, tracingspancontext, payload, topic, partition, record_offset)
+            SELECT 'Batch', key, context, '{{"steps": [{{"do": "send"}}]}}', 'orders', 0, 0 FROM (VALUES {rows}) e (key, context)""")
+    sent = "SELECT DISTINCT substring(tracingspancontext FROM '00-(\\w+)') FROM pillion.outbox WHERE type = 'Sent'"
+    span = span_named(console, wait_for("the batch's events", lambda: sql(sent)), "process Batch")
+    expect("the batch's links", [trace in json.dumps(span["links"]) for trace in traces], [True, True])
+
+
 def check_metrics():
     texts = ["messaging.process.duration", "messaging.client.consumed.messages", *CONVENTIONS]
     for text in [*texts, "OrderPlaced", "handled", "failed", "error.type"]:
@@ -186,10 +197,15 @@ def check(pillion, name, folder):
         with receiver, Program(name, command, folder / "worker.log", variables):
             check_silence(console, check_spans(console))
             check_metrics()
+            # The examples have no batch handler, so tests/workers/objects.py checks those languages.
+            if not WORKERS[name].startswith("examples"):
+                check_batch(console)
             receiver.shutdown()
             check_untyped_event(pillion)
     os.chdir(ROOT)
-    print(f"{name}: handles events in their traces, records failures and metrics, and exports no other spans", flush=True)
+    print(
+        f"{name}: handles events in their traces, records failures and metrics, and exports no other spans", flush=True
+    )
 
 
 if __name__ == "__main__":

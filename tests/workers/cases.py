@@ -136,6 +136,15 @@ def a_failure_keeps_its_connection(stage):
 
 
 @case()
+def a_failure_releases_the_sessions_advisory_locks(stage):
+    stage.sql(NO_RETRIES)
+    stage.deliver(("a", sql("SELECT pg_advisory_lock(1)::text"), SQL_ERROR))
+    stage.start()
+    stage.until("SELECT attempts FROM received_events", "1")
+    expect("whether the lock is free", stage.sql("SELECT pg_try_advisory_xact_lock(1)"), "t")
+
+
+@case()
 def a_handler_stores_the_same_values_as_its_service(stage):
     stage.deliver(("a", step("values")))
     stage.start()
@@ -172,10 +181,14 @@ def a_handler_has_the_settings_of_its_pool(stage):
     settings = "current_setting('TimeZone') || ':' || current_setting('transaction_isolation')"
     expected, variables = "Asia/Tokyo:read committed", {}
     if not stage.is_pooled:
-        stage.sql("CREATE POLICY own ON effects USING (current_setting('app.region') = 'north')")
-        connect_sql = "SELECT set_config('TimeZone', 'Asia/Tokyo', false), set_config('app.region', 'north', false)"
-        settings += " || ':' || current_setting('app.region')"
-        expected, variables = "Asia/Tokyo:repeatable read:north", {"ISOLATION": "REPEATABLE READ"}
+        stage.sql("""CREATE POLICY own ON effects USING (current_setting('app.p') = 'p');
+            CREATE VIEW own AS SELECT current_setting('app.v', true);
+            CREATE FUNCTION own() RETURNS text RETURN current_setting('app.f');
+            ALTER TABLE stored ALTER note SET DEFAULT current_setting('app.d')""")
+        custom = ", ".join(f"set_config('app.{name}', '{name}', false)" for name in "pvfd")
+        connect_sql = f"SELECT set_config('TimeZone', 'Asia/Tokyo', false), {custom}"
+        settings += " || ':'" + "".join(f" || current_setting('app.{name}')" for name in "pvfd")
+        expected, variables = "Asia/Tokyo:repeatable read:pvfd", {"ISOLATION": "REPEATABLE READ"}
     stage.deliver(("a", observe(settings), sql("SET TIME ZONE 'UTC'")), ("a", observe(settings)))
     stage.start(CONNECT_SQL=connect_sql, **variables)
     stage.until(f"{WAITING}; {EFFECTS}", f"0 {expected} {expected}")

@@ -314,7 +314,8 @@ class Worker {
       const db = slot.orm ?? attempt.client;
       if (measurement?.isNewContext) await shareTraceContext(connection.client);
       noteProgress();
-      await attempts.run(attempt, () => (typeof entry === "function" ? entry(db, events[0]) : entry.handler(db, events)));
+      // An ORM's query starts only when it is awaited, which must happen inside `run`.
+      await attempts.run(attempt, async () => (typeof entry === "function" ? entry(db, events[0]) : entry.handler(db, events)));
       noteProgress();
       attempt.finish();
       return untraced(() => connection.commit(!this.#isStopping));
@@ -340,7 +341,7 @@ class Worker {
         measurement?.end("failed", error);
       }
       if (connection.cutReason) void this.#abandonUnlessEnding(handling);
-      else await connection.run("ROLLBACK");
+      else await connection.rollBack();
     } finally {
       connection.attempt = undefined;
     }
@@ -367,6 +368,7 @@ class Connection {
   #pool;
   #takeSql = "";
   #commitSql = "";
+  #rollbackSql = "";
   /** The limit is counted in ticks, because a handler that blocks the event loop also delays the other slots' responses. */
   #ticksLeft = Infinity;
 
@@ -393,7 +395,7 @@ class Connection {
     await this.#pool.options.onConnect?.(this.client);
     this.#pool.emit("connect", this.client);
     const [session] = await this.run(`SELECT * FROM ${functions}_session($1, $2, $3, $4)`, values);
-    [this.server, this.#takeSql, this.#commitSql] = [session.server, session.take_sql, session.commit_sql];
+    ({ server: this.server, take_sql: this.#takeSql, commit_sql: this.#commitSql, rollback_sql: this.#rollbackSql } = session);
   }
 
   /** @param {() => void} onEvents */
@@ -459,6 +461,10 @@ class Connection {
     }
   }
 
+  rollBack() {
+    return this.run(this.#rollbackSql);
+  }
+
   tick() {
     if (--this.#ticksLeft < 0) this.cut(`the database has not responded for ${STATEMENT_MS / 1000} s`);
     else if (this.attempt?.isOverdue) this.cut(this.attempt.overdueReason);
@@ -501,6 +507,8 @@ class Attempt {
   /** @type {{ name: string, owner: object, isShared: boolean }[]} The open inner transactions. */
   #savepoints = [];
   #savepointCount = 0;
+  /** Whether the rollback of an inner transaction has also undone statements that were not its own. */
+  #hasUndoneOthers = false;
 
   /**
    * @param {Connection} connection
@@ -529,7 +537,7 @@ class Attempt {
   lend() {
     const client = Object.create(this.#connection.client);
     client.query = (/** @type {any[]} */ ...parameters) => this.#query(client, parameters);
-    client.connect = async () => client;
+    client.connect = async () => this.lend();
     client.end = client.release = async () => {};
     return client;
   }
@@ -537,6 +545,9 @@ class Attempt {
   /** Throws unless the attempt may commit. */
   finish() {
     if (this.#savepoints.length > 0) this.#violation ??= new Error("the handler returned before an inner transaction had ended. Await it");
+    if (this.#hasUndoneOthers) {
+      this.#violation ??= new Error("an inner transaction has rolled back while other statements of the handler ran beside it. Run them inside it, or after it");
+    }
     // A handler that blocks the event loop delays the ticks too.
     if (this.isOverdue) this.#violation ??= new Error(this.overdueReason);
     this.isOpen = false;
@@ -604,7 +615,9 @@ class Attempt {
       this.#savepoints.splice(this.#savepoints.indexOf(savepoint), 1);
       if (end[1]) return isInnermost ? `RELEASE ${savepoint.name}` : "SELECT";
       if (isInnermost && !savepoint.isShared) return `ROLLBACK TO ${savepoint.name}; RELEASE ${savepoint.name}`;
-      throw (this.#violation = new Error("an inner transaction cannot roll back, because other statements of the handler ran beside it. Run them one after another"));
+      // The handler may be passing on an error or an outcome of its own, which this must not replace.
+      this.#hasUndoneOthers = true;
+      return `ROLLBACK TO ${savepoint.name}`;
     }
     if (end || OTHER_END.test(code)) {
       throw (this.#violation = new Error("a handler must not commit or roll back the transaction of its event. For an inner transaction, send BEGIN and its end as separate statements"));

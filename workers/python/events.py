@@ -21,15 +21,15 @@ import math
 import os
 import queue
 import re
-import select
+import selectors
 import signal
 import socket
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
-from concurrent.futures import Future, wait
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterator, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass
 from datetime import UTC, date, datetime, timedelta
 from datetime import time as time_of_day
@@ -66,6 +66,8 @@ type _Report = tuple[list[int], int, str, str, float | None]  # The arguments of
 log = logging.getLogger(__name__)
 _schemas: WeakKeyDictionary[object, str] = WeakKeyDictionary()
 _attempt: contextvars.ContextVar[_Attempt | None] = contextvars.ContextVar("attempt", default=None)
+# The inner transactions that the running code has begun, or was started in.
+_enclosing: contextvars.ContextVar[tuple[_InnerTransaction, ...]] = contextvars.ContextVar("enclosing", default=())
 
 
 # Sending
@@ -206,7 +208,12 @@ def _execute(db: Any, sql: str, parameters: list[str | None], fetches: bool = Fa
         return await _resolved(result.fetchone()) is not None if fetches else None
 
     is_async = hasattr(db, "__aenter__") or inspect.iscoroutinefunction(getattr(db, "execute", None))
-    return execute() if is_async else _run_blocking(execute())
+    if not is_async:
+        return _run_blocking(execute())
+    sending = execute()
+    if attempt := _attempt.get():
+        attempt.expect_await(sending)
+    return sending
 
 
 def _text(value: object) -> str | None:
@@ -423,8 +430,8 @@ class Worker:
             return is_async, functools.partial(_PsycopgConnection, _connection_options(self.url), is_async)
 
         options = getattr(self.sessions, "kw", {})
-        if not hasattr(options.get("bind"), "pool") or options.get("binds") or self.url:
-            raise ValueError("sessions must be a sessionmaker or async_sessionmaker of one engine, and replaces url")
+        if not hasattr(options.get("bind"), "pool") or self.url:
+            raise ValueError("sessions must be a sessionmaker or async_sessionmaker with an engine, and replaces url")
         dialect = options["bind"].dialect
         if dialect.driver not in ("psycopg", "psycopg2", "asyncpg"):
             raise ValueError("the engine's driver must be psycopg, psycopg2 or asyncpg")
@@ -435,6 +442,7 @@ class Worker:
     def _create_loop(self) -> Callable[[], None]:
         """Returns the function that runs the worker's own event loop until the worker has ended."""
         loop = self._loop = asyncio.new_event_loop()
+        loop.set_default_executor(_HandlerExecutor(max_workers=32 + ABANDONED_MAX))
         self.done.add_done_callback(lambda _: loop.call_soon_threadsafe(loop.stop))
         return loop.run_forever
 
@@ -450,6 +458,9 @@ class Worker:
             _spawn(self._watchdog.watch, self.time_limit, self.done)
             _spawn(self._supervise)
             main_thread.run()
+        # Python waits for the threads of an executor before it exits.
+        if any(slot.hangs for slot in self._abandoned):
+            _spawn(_exit_later, 1 if self._error else 0)
         return self.done.result()
 
     @property
@@ -497,7 +508,7 @@ class Worker:
         if not slot.retired_at or (not slot.has_ended and now < slot.retired_at + 0.5):
             return slot
 
-        self._abandoned = [other for other in [*self._abandoned, slot] if other.attempt and not other.has_ended]
+        self._abandoned = [other for other in [*self._abandoned, slot] if other.hangs]
         if len(self._abandoned) >= ABANDONED_MAX and not self._is_stopping:
             self._fail(RuntimeError(f"{ABANDONED_MAX} handlers hang. Give their calls a timeout, and restart"))
         return type(slot)(self, slot.report).start(on_main_thread=slot.is_on_main_thread and slot.has_ended)
@@ -527,6 +538,12 @@ class _Slot:
         self._connection: _Connection | None = None
         self._interrupt: Callable[[], object] = lambda: None
 
+    @property
+    def hangs(self) -> bool:
+        """Whether the handler of a retired slot still runs."""
+        attempt = self.attempt
+        return attempt is not None and (not self.has_ended or bool(attempt.threads))
+
     def start(self, on_main_thread: bool = False) -> Self:
         worker = self.worker
         if worker._loop:
@@ -553,7 +570,7 @@ class _Slot:
             log.warning("reconnecting: %s", reason)
         if connection := self._connection:
             connection.cut()
-        self._interrupt()
+        ((attempt and attempt.cancel) or self._interrupt)()
         self.worker._idle.wake_all()
 
     async def work(self, connection: _Connection, session: dict[str, str]) -> None:
@@ -666,7 +683,7 @@ class _HandlerSlot(_Slot):
                 idle.wake_another()
             while rows and not self.retired_at:
                 wake_count = idle.wake_count
-                rows = await self._attempt(connection, rows, session["commit_sql"], take)
+                rows = await self._attempt(connection, rows, session, take)
             if rows == []:
                 await self.run(connection, "COMMIT")
                 woken = idle.enter(wake_count)
@@ -686,7 +703,7 @@ class _HandlerSlot(_Slot):
         return None
 
     async def _attempt(
-        self, connection: _Connection, rows: list[Event], commit: str, take: list[str]
+        self, connection: _Connection, rows: list[Event], session: dict[str, str], take: list[str]
     ) -> list[Event] | None:
         """Handles events, and commits or rolls back. Returns the next ones, if it took them in the commit's round trip."""
         worker = self.worker
@@ -699,7 +716,7 @@ class _HandlerSlot(_Slot):
                     )
                 await connection.handle(attempt)
                 attempt.finish()
-                next_rows = await connection.commit(commit, [] if worker._is_stopping else take)
+                next_rows = await connection.commit(session, [] if worker._is_stopping else take)
             attempt.conclude(None)
             self.attempt = None
             return next_rows
@@ -708,7 +725,7 @@ class _HandlerSlot(_Slot):
                 raise
             self.report = attempt.conclude(error) or self.report
             self.attempt = None
-        await self.run(connection, "ROLLBACK")
+        await self.run(connection, session["rollback_sql"])
         return None
 
 
@@ -763,6 +780,12 @@ _END = re.compile(r"\s*(?:(commit|end)|rollback|abort)(?:\s+(?:work|transaction)
 _OTHER_END = re.compile(r"(?:^|;)\s*(?:commit|abort|rollback(?!(?:\s+(?:work|transaction))?\s+to\b))\b", re.IGNORECASE)
 
 
+@dataclass(eq=False)
+class _InnerTransaction:
+    savepoint: str
+    is_shared: bool = False  # Whether another task or thread has run a statement since it began.
+
+
 class _Attempt:
     """One call of a handler. It decides which of the handler's statements reach the connection."""
 
@@ -770,6 +793,8 @@ class _Attempt:
         self.worker = worker
         self.deadline = time.monotonic() + worker.time_limit
         self.has_new_context = False  # Whether the handler's own SQL needs another trace context than the take has set.
+        self.cancel: Callable[[], object] | None = None  # It interrupts a handler that runs outside its slot.
+        self.threads: set[Future[Any]] = set()  # The handler's unfinished calls of `asyncio.to_thread`.
         self._connection = connection
         self._seqs, self._id = [row["seq"] for row in rows], rows[0]["attempt"]
         self._name, self._key = rows[0]["type"] or rows[0]["topic"], rows[0]["key"]
@@ -780,7 +805,10 @@ class _Attempt:
 
         self._is_open = True
         self._violation: Exception | None = None  # It fails the attempt even if the handler catches it.
-        self._depth = 0  # The number of inner transactions that were begun with SQL, and are open.
+        self._inner: list[_InnerTransaction] = []  # The open ones.
+        self._inner_count = 0
+        self._has_undone_others = False  # Whether one has rolled back statements that were not its own.
+        self._sendings: list[Coroutine[Any, Any, object]] = []
         self._unconcluded = threading.Lock()
         self._measurement = None
         if worker._telemetry:
@@ -821,6 +849,34 @@ class _Attempt:
         # The transaction has ended in a way that was not recognized, so the statement would commit by itself.
         if not self._connection.driver.is_in_transaction:
             self.refuse_end()
+        for inner in self._inner:
+            inner.is_shared |= inner not in _enclosing.get()
+
+    def expect_await(self, sending: Coroutine[Any, Any, object]) -> None:
+        if self._sendings and inspect.getcoroutinestate(self._sendings[-1]) == inspect.CORO_CLOSED:
+            self._sendings.pop()
+        self._sendings.append(sending)
+
+    def begin_inner(self) -> _InnerTransaction:
+        self._inner_count += 1
+        inner = _InnerTransaction(f"pillion_{self._inner_count}")
+        _enclosing.set((*(outer for outer in _enclosing.get() if outer in self._inner), inner))
+        self._inner.append(inner)
+        return inner
+
+    def end_inner(self, inner: _InnerTransaction, is_rollback: bool) -> None:
+        self._inner.remove(inner)
+        self._has_undone_others |= is_rollback and inner.is_shared
+
+    @contextmanager
+    def inner_block(self) -> Iterator[None]:
+        """Follows a transaction block for which the library itself uses a savepoint."""
+        inner, is_rollback = self.begin_inner(), True
+        try:
+            yield
+            is_rollback = False
+        finally:
+            self.end_inner(inner, is_rollback)
 
     def translate(self, sql: str) -> str:
         """Returns the statement to run in the place of a handler's, so that an inner transaction becomes a savepoint."""
@@ -829,12 +885,13 @@ class _Attempt:
             return sql
         code = _NOT_CODE.sub(" ", sql)
         if begin := _BEGIN.fullmatch(code):
-            self._depth += 1
             # PostgreSQL refuses an isolation level that differs from the attempt's.
-            return f"SAVEPOINT pillion_{self._depth}" + (f"; SET TRANSACTION {begin[1]}" if begin[1].strip() else "")
-        if (end := _END.fullmatch(code)) and self._depth:
-            self._depth -= 1
-            return f"{'RELEASE' if end[1] else 'ROLLBACK TO'} pillion_{self._depth + 1}"
+            modes = f"; SET TRANSACTION {begin[1]}" if begin[1].strip() else ""
+            return f"SAVEPOINT {self.begin_inner().savepoint}{modes}"
+        if (end := _END.fullmatch(code)) and self._inner:
+            inner = [self._inner[-1], *(own for own in _enclosing.get() if own in self._inner)][-1]
+            self.end_inner(inner, is_rollback=not end[1])
+            return f"{'RELEASE' if end[1] else 'ROLLBACK TO'} {inner.savepoint}"
         if end or _OTHER_END.search(code):
             self.refuse_end()
         return sql
@@ -850,8 +907,15 @@ class _Attempt:
         """Raises unless the attempt may commit."""
         self.check()
         self._is_open = False
-        if self._depth:
+        if self._inner:
             raise RuntimeError("the handler returned before an inner transaction had ended")
+        if self._has_undone_others:
+            raise RuntimeError(
+                "an inner transaction has rolled back while other statements of the handler ran beside it. "
+                "Run them inside it, or after it"
+            )
+        if any(inspect.getcoroutinestate(sending) != inspect.CORO_CLOSED for sending in self._sendings):
+            raise RuntimeError("the handler has not awaited a call of emit, schedule or cancel")
 
     def conclude(self, error: BaseException | None) -> _Report | None:
         """Logs and measures the outcome, and returns what the database must record. Only the first call counts."""
@@ -859,6 +923,9 @@ class _Attempt:
         if not self._unconcluded.acquire(blocking=False):
             return None
         error = error and (self._violation or error)
+        # A task group wraps the outcomes of its tasks.
+        while isinstance(error, ExceptionGroup) and error.split((RetryAfter, Discard))[1] is None:
+            error = max(error.exceptions, key=lambda outcome: getattr(outcome, "seconds", -math.inf))
         subject = f"for the key {self._key!r}" if len(self._seqs) == 1 else f"for a batch of {len(self._seqs)} events"
         report: _Report | None = None
         if error is None:
@@ -909,10 +976,10 @@ class _Connection:
     async def run(self, *statements: str) -> list[dict[str, Any]]:
         return await self.driver.run(*statements)
 
-    async def commit(self, commit_sql: str, take: list[str]) -> list[Event] | None:
+    async def commit(self, session: dict[str, str], take: list[str]) -> list[Event] | None:
         """Returns the next events, if it has taken them in the same round trip."""
         try:
-            rows = await self.run(commit_sql, *take)
+            rows = await self.run(session["commit_sql"], *take)
             return rows if take else None
         except Exception as error:
             if _sql_state(error) == "25P02":
@@ -969,6 +1036,10 @@ def _guarded_connection(base: type) -> type[Any]:
             self.attempt.check()
             return super().wait(*arguments, **options)
 
+        def transaction(self, *arguments: Any, **options: Any) -> Any:
+            follow = _follow_async if issubclass(base, psycopg.AsyncConnection) else _follow
+            return follow(super().transaction(*arguments, **options), self.attempt)
+
         def commit(self) -> None:
             self.attempt.refuse_end()
 
@@ -978,6 +1049,19 @@ def _guarded_connection(base: type) -> type[Any]:
             """The session belongs to the worker."""
 
     return Connection
+
+
+@contextmanager
+def _follow(block: Any, attempt: _Attempt) -> Iterator[object]:
+    with block as inner, attempt.inner_block():
+        yield inner
+
+
+@asynccontextmanager
+async def _follow_async(block: Any, attempt: _Attempt) -> AsyncIterator[object]:
+    async with block as inner:
+        with attempt.inner_block():
+            yield inner
 
 
 @functools.cache
@@ -1020,7 +1104,7 @@ class _SqlAlchemyConnection(_Connection):
 
     def _connect(self, engine: Any) -> None:
         # A copy of the pool has the service's settings and hooks, but none of its connections or limits.
-        pooled = engine.pool.recreate().connect()
+        pooled = self._pooled = engine.pool.recreate().connect()
         self.attach(pooled.driver_connection)
         self._unused = self._sqlalchemy.Connection(engine, pooled)
         pooled.detach()
@@ -1035,14 +1119,30 @@ class _SqlAlchemyConnection(_Connection):
 
     async def handle(self, attempt: _Attempt) -> None:
         """Each attempt gets its own object for the same connection, so that a late statement can be recognized."""
-        bind = copy.copy(self._unused)
-        bind.attempt = attempt
-        bind.begin()
+        connection = bind = copy.copy(self._unused)
+        connection.attempt = attempt
+        connection.begin()
+        self._pooled.commit = self._pooled.rollback = attempt.refuse_end
         if self._engine.dialect.is_async:
-            bind = importlib.import_module("sqlalchemy.ext.asyncio").AsyncConnection(self._engine, bind)
+            bind = importlib.import_module("sqlalchemy.ext.asyncio").AsyncConnection(self._engine, connection)
         session = self._sessions(bind=bind, join_transaction_mode="create_savepoint")
-        await attempt.call(session)
-        await _resolved(session.commit())
+
+        # A session with `binds`, or with a method that routes statements, can also choose the engine by itself.
+        sync_session = getattr(session, "sync_session", session)
+        choose = sync_session.get_bind
+
+        def get_bind(*arguments: object, **options: object) -> object:
+            chosen = choose(*arguments, **options)
+            return connection if chosen is connection.engine else chosen
+
+        sync_session.get_bind = get_bind
+        try:
+            await attempt.call(session)
+            await _resolved(session.commit())
+        finally:
+            # SQLAlchemy never again uses a connection on which a statement was cancelled.
+            if not self._pooled.is_valid:
+                self.cut()
 
 
 class _Driver:
@@ -1108,7 +1208,9 @@ class _Psycopg2(_Driver):
 
     async def wait_for_notification(self, seconds: float) -> bool:
         if not self.raw.notifies:
-            select.select([self.raw], [], [], seconds)
+            with selectors.DefaultSelector() as selector:
+                selector.register(self.raw, selectors.EVENT_READ)
+                selector.select(seconds)
             self.raw.poll()
         has_arrived = bool(self.raw.notifies)
         self.raw.notifies.clear()
@@ -1192,6 +1294,23 @@ def _run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
 
 def _spawn(function: Callable[..., object], *arguments: object) -> None:
     threading.Thread(target=function, args=arguments, daemon=True).start()
+
+
+def _exit_later(exit_code: int) -> None:
+    time.sleep(2)
+    log.error("exiting, although a handler still runs")
+    os._exit(exit_code)
+
+
+class _HandlerExecutor(ThreadPoolExecutor):
+    """A thread outlasts the cancellation of the task that waits for it, so it must count as a hanging handler."""
+
+    def submit(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
+        call = super().submit(function, *arguments, **options)
+        if attempt := _attempt.get():
+            attempt.threads.add(call)
+            call.add_done_callback(attempt.threads.discard)
+        return call
 
 
 class _Interrupted(BaseException):

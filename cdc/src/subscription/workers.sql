@@ -41,12 +41,15 @@ $pillion$;
 -- current run. Call it in a transaction that the service's own library has begun, so that it sees the service's isolation
 -- level and settings. `batch_sizes` has the most events that the handler of each type takes at once.
 --
--- `take_sql` begins a transaction and takes events, and `commit_sql` ends their attempt. Both can share one round trip.
+-- `take_sql` begins a transaction and takes events, and `commit_sql` or `rollback_sql` ends their attempt. A commit and the
+-- next take can share one round trip. For drivers that need single statements, `take_sql` has two, and its first semicolon is between them.
 CREATE OR REPLACE FUNCTION {table_session}(types text[], batch_sizes integer[], limit_seconds double precision, concurrency integer,
-    OUT server text, OUT take_sql text, OUT commit_sql text)
+    OUT server text, OUT take_sql text, OUT commit_sql text, OUT rollback_sql text)
 LANGUAGE plpgsql AS $pillion$
 DECLARE
     isolation CONSTANT text := current_setting('transaction_isolation');
+    -- A stored expression that matches this calls `current_setting`.
+    reader CONSTANT text := format(':funcid (%s|%s) ', 'current_setting(text)'::regprocedure::oid, 'current_setting(text, boolean)'::regprocedure::oid);
     settings jsonb;
 BEGIN
     PERFORM {table_require_primary}();
@@ -59,8 +62,10 @@ BEGIN
         SELECT name FROM pg_settings WHERE source = 'session' AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
         UNION
         SELECT parts[1] FROM (
-            SELECT prosrc FROM pg_proc WHERE oid >= 16384
+            SELECT CASE WHEN prosrc = '' THEN pg_get_functiondef(oid) ELSE prosrc END FROM pg_proc WHERE oid >= 16384
             UNION ALL SELECT concat(qual, with_check) FROM pg_policies
+            UNION ALL SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text ~ reader
+            UNION ALL SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ reader
         ) readers (code), regexp_matches(code, 'current_setting\(\s*''((?!pillion\.)\w+\.[\w.]+)''', 'gi') parts
         WHERE current_setting(parts[1], true) <> '' AND parts[1] NOT IN (SELECT name FROM pg_settings)
     ) names;
@@ -69,7 +74,10 @@ BEGIN
     take_sql := format('BEGIN ISOLATION LEVEL %s; SELECT * FROM %s(%L, %L, %s)', isolation, '{table_next}', types,
         CASE WHEN 1 < ANY (batch_sizes) THEN batch_sizes END, least(limit_seconds, 2000000));
     -- Deferred triggers run first, because they may need the handler's settings. The handler's role may not use this schema.
-    commit_sql := format('SET CONSTRAINTS ALL IMMEDIATE; SET ROLE %L; SELECT %s(%L, %L); COMMIT',
+    commit_sql := format('SET CONSTRAINTS ALL IMMEDIATE; SET ROLE %L; SELECT %s(%L, %L, true); COMMIT',
+        current_setting('role'), '{table_finish}', settings, {bookmarks_setting});
+    -- A handler cannot release a session's advisory lock once its transaction has failed.
+    rollback_sql := format('ROLLBACK; SET ROLE %L; SELECT %s(%L, %L, false), pg_advisory_unlock_all()',
         current_setting('role'), '{table_finish}', settings, {bookmarks_setting});
 END
 $pillion$;
@@ -98,9 +106,9 @@ BEGIN
 END
 $pillion$;
 
--- Lets the attempt commit, and gives the session back the `settings` that it had at first. It fails if the transaction is not
--- the one that took the events. A rollback undoes a handler's settings by itself.
-CREATE OR REPLACE FUNCTION {table_finish}(settings jsonb, bookmarks_setting text) RETURNS void
+-- Gives the session back the `settings` that it had at first. With `is_committing`, it lets the attempt commit, and fails if
+-- the transaction is not the one that took the events.
+CREATE OR REPLACE FUNCTION {table_finish}(settings jsonb, bookmarks_setting text, is_committing boolean) RETURNS void
 LANGUAGE plpgsql AS $pillion$
 DECLARE
     guard refcursor := 'pillion_attempt';
@@ -108,10 +116,11 @@ DECLARE
     durability CONSTANT text := current_setting('synchronous_commit');
     assigned text;
 BEGIN
-    IF txid_current_if_assigned() IS NULL THEN
+    IF is_committing AND txid_current_if_assigned() IS NULL THEN
         RAISE invalid_transaction_termination USING MESSAGE = 'the handler has ended the transaction of its event';
+    ELSIF is_committing THEN
+        CLOSE guard;
     END IF;
-    CLOSE guard;
     RESET ALL;
     IF settings IS NOT NULL THEN
         PERFORM set_config(key, value, false) FROM jsonb_each_text(settings);

@@ -4,11 +4,12 @@ It belongs in APP/management/commands, beside `_events.py`. `manage.py handle_ev
 EVENT_HANDLERS, such as {"OrderPlaced": "shop.handlers.charge"}. For traces, start it with `opentelemetry-instrument`.
 """
 
+import asyncio
 import inspect
 import json
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -159,28 +160,35 @@ class _DjangoConnection(_events._Connection):
         # Without autocommit, `atomic` leaves the commit to its caller, and each inner block is a savepoint.
         self._attempt, self._django.autocommit, self._django.run_on_commit = attempt, False, []
         self._django.commit = self._django.rollback = attempt.refuse_end
+        block = transaction.atomic(self._django.alias, savepoint=False)
+        setattr(block, "_from_testcase", True)  # noqa: B010 (As in Django's tests, an inner block may be durable.)
+        self._set_driver_autocommit(False)
         try:
-            with transaction.atomic(self._django.alias, savepoint=False):
+            with block:
                 await attempt.call()
                 if self._django.needs_rollback:
                     raise RuntimeError("the handler ignored an SQL error, or has marked its transaction for a rollback")
         finally:
             self._attempt, self._django.autocommit, self._django.needs_rollback = None, True, False
             del self._django.commit, self._django.rollback
+            self._set_driver_autocommit(True)
             # Django does the same after each request, so that a broken connection is opened again.
             for connection in connections.all(initialized_only=True):
                 if connection is not self._django:
                     connection.close_if_unusable_or_obsolete()
 
-    async def commit(self, commit_sql: str, take: list[str]) -> list[Event] | None:
+    async def commit(self, session: dict[str, str], take: list[str]) -> list[Event] | None:
         if not self._django.run_on_commit:
-            return await super().commit(commit_sql, take)
+            return await super().commit(session, take)
         # The functions of `on_commit` must not run in the next event's transaction.
-        await super().commit(commit_sql, [])
+        await super().commit(session, [])
         try:
             self._django.run_and_clear_commit_hooks()
         except Exception:  # noqa: BLE001 (It is logged.)
             _events.log.exception("a function of on_commit has failed, after its event was handled")
+        # This resets the session settings that those functions have made.
+        with suppress(Exception):
+            await self.run("BEGIN", session["rollback_sql"])
         return None
 
     async def close(self) -> None:
@@ -188,6 +196,16 @@ class _DjangoConnection(_events._Connection):
             self._django.execute_wrappers.remove(self._execute)
         await super().close()
         connections.close_all()
+
+    def _set_driver_autocommit(self, is_on: bool) -> None:
+        """With the driver's autocommit, `iterator` declares a cursor WITH HOLD, which `select_for_update` cannot use.
+
+        Neither driver lets that mode be changed in a transaction. psycopg2 therefore fetches all rows at once.
+        """
+        if isinstance(self.driver, _events._Psycopg):
+            self.driver.raw._autocommit = is_on
+        else:
+            self._django.settings_dict["DISABLE_SERVER_SIDE_CURSORS"] = True
 
     def _execute(self, execute: Callable[..., object], sql: Any, *arguments: Any) -> object:
         if threading.get_ident() != self._thread:
@@ -203,7 +221,24 @@ def _synchronous(handler: Any) -> Any:
         return _synchronous(import_string(handler))
     if isinstance(handler, Batch):
         return replace(handler, handler=_synchronous(handler.handler))
-    return async_to_sync(handler) if inspect.iscoroutinefunction(handler) else handler
+    if not inspect.iscoroutinefunction(handler):
+        return handler
+
+    async def run_cancellably(argument: object) -> None:
+        attempt, task = _events._attempt.get(), asyncio.current_task()
+
+        def cancel_task() -> None:
+            # The loop is closed once the handler has returned.
+            with suppress(RuntimeError):
+                if task:
+                    task.get_loop().call_soon_threadsafe(task.cancel)
+
+        if attempt:
+            attempt.cancel = cancel_task
+        await handler(argument)
+
+    # One wrapper must not serve several threads at once.
+    return lambda argument: async_to_sync(run_cancellably)(argument)
 
 
 def query(sql: str, *parameters: Any, using: str | None = None) -> dict[str, Any] | None:
