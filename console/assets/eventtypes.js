@@ -8,7 +8,7 @@ const STATES = {
   "handler-missing": ["handler missing", "warn"],
   "no-handler": ["no handler", ""],
   ignored: ["ignored", ""],
-  "ignored-by-command": ["ignored by command", ""],
+  "ignored-by-command": ["given up", ""],
 };
 // The counts of more services are added up.
 const NAMED_SERVICES_MAX = 3;

@@ -5,9 +5,9 @@ import type pg from "pg";
 export interface Event<Data = any> {
   seq: string;
   topic: string;
-  id: string | null;
+  /** Each event of an outbox has an id and a key. Only a Kafka producer's record can lack them, and then has null. */
+  id: string;
   type: string | null;
-  /** Each event of an outbox has a key. Only a Kafka producer's record can lack one, and then has null here. */
   key: string;
   /** The parsed payload. It is undefined if the payload is not JSON. */
   data: Data;

@@ -327,17 +327,18 @@ class Worker {
       return next;
     } catch (thrown) {
       const error = attempt.fail(thrown);
-      const subject = seqs.length > 1 ? `a batch of ${seqs.length} events` : `event ${seqs[0]}`;
+      const subject = seqs.length > 1 ? `for a batch of ${seqs.length} events, so each is tried alone` : `for the key ${JSON.stringify(rows[0].key)}`;
       if (error instanceof RetryAfter) {
         slot.report = [seqs, id, error.wholeType ? "paused" : "postponed", "", error.seconds];
+        if (error.wholeType) console.warn(`${JSON.stringify(name)} is paused for ${error.seconds} s`);
         measurement?.end("postponed");
       } else if (error instanceof Discard && seqs.length === 1) {
         slot.report = [seqs, id, "discarded", error.message.replaceAll("\0", ""), null];
-        console.warn(`${subject} is discarded: ${JSON.stringify(error.message)}`);
+        console.warn(`${JSON.stringify(name)} is discarded ${subject}: ${JSON.stringify(error.message)}`);
         measurement?.end("discarded");
       } else {
         slot.report = [seqs, id, "failed", describe(error), null];
-        console.error(`${subject} failed:`, error);
+        console.error("%s", `${JSON.stringify(name)} failed ${subject}:`, error);
         measurement?.end("failed", error);
       }
       if (connection.cutReason) void this.#abandonUnlessEnding(handling);

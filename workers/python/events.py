@@ -210,7 +210,8 @@ def _execute(db: Any, sql: str, parameters: list[str | None], fetches: bool = Fa
     is_async = hasattr(db, "__aenter__") or inspect.iscoroutinefunction(getattr(db, "execute", None))
     if not is_async:
         return _run_blocking(execute())
-    sending = execute()
+    sending: Any = execute()
+    sending.__qualname__ = "emit, schedule or cancel"  # Python's warning about a missing `await` shows this.
     if attempt := _attempt.get():
         attempt.expect_await(sending)
     return sending
@@ -243,7 +244,7 @@ def _as_json(value: Any) -> object:
         case set() | frozenset():
             return list(value)
         case _ if hasattr(value, "model_dump"):
-            return value.model_dump(mode="json")
+            return value.model_dump(mode="json", by_alias=True)
         case _ if dataclasses.is_dataclass(value):
             return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     raise TypeError(f"a payload cannot contain a value of the type {type(value).__name__}")
@@ -854,7 +855,7 @@ class _Attempt:
 
     def expect_await(self, sending: Coroutine[Any, Any, object]) -> None:
         if self._sendings and inspect.getcoroutinestate(self._sendings[-1]) == inspect.CORO_CLOSED:
-            self._sendings.pop()
+            del self._sendings[-1]
         self._sendings.append(sending)
 
     def begin_inner(self) -> _InnerTransaction:
@@ -926,13 +927,15 @@ class _Attempt:
         # A task group wraps the outcomes of its tasks.
         while isinstance(error, ExceptionGroup) and error.split((RetryAfter, Discard))[1] is None:
             error = max(error.exceptions, key=lambda outcome: getattr(outcome, "seconds", -math.inf))
-        subject = f"for the key {self._key!r}" if len(self._seqs) == 1 else f"for a batch of {len(self._seqs)} events"
+        subject = f"for the key {self._key!r}" if len(self._seqs) == 1 else f"for a batch of {len(self._seqs)} events, so each is tried alone"
         report: _Report | None = None
         if error is None:
             outcome = "handled"
         elif isinstance(error, RetryAfter):
             outcome = "postponed"
             report = (self._seqs, self._id, "paused" if error.whole_type else outcome, "", error.seconds)
+            if error.whole_type:
+                log.warning("%r is paused for %g s", self._name, error.seconds)
         elif isinstance(error, Discard) and len(self._seqs) == 1:
             outcome = "discarded"
             report = (self._seqs, self._id, outcome, str(error), None)

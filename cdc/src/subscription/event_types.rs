@@ -78,7 +78,7 @@ impl TypeState {
             Self::HandlerMissing => "handler missing",
             Self::NoHandler => "no handler",
             Self::Ignored => "ignored",
-            Self::IgnoredByCommand => "ignored by command",
+            Self::IgnoredByCommand => "given up",
         }
     }
 }

@@ -83,7 +83,7 @@ pub struct TypeCounts {
     pub events: u64,
     /// The number of those that a worker has taken before.
     pub handled_before: u64,
-    /// The number of events that a person has discarded, and that will be delivered again.
+    /// The number of events that were discarded, and that will be delivered again.
     pub discarded: u64,
     /// The number of events that will be delivered again, and are not remembered. They may have been handled.
     pub unknown: u64,

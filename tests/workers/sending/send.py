@@ -33,7 +33,7 @@ class Kind(enum.Enum):
 
 class Invoice(pydantic.BaseModel):
     total: Decimal
-    due: date
+    due: date = pydantic.Field(alias="dueOn")
 
 
 @dataclasses.dataclass
@@ -90,7 +90,7 @@ async def send_with_each_library(commits):
 def check_payloads_from_a_flush_hook():
     """Nothing of this commits. A payload that JSON cannot have is refused before it aborts the transaction."""
     at = datetime(2027, 3, 1, tzinfo=UTC)
-    payload = [Invoice(total=Decimal("9.90"), due=at.date()), Line(UUID(int=7), Kind.SENT), at, Decimal("0.10")]
+    payload = [Invoice(total=Decimal("9.90"), dueOn=at.date()), Line(UUID(int=7), Kind.SENT), at, Decimal("0.10")]
     with orm.Session(engine) as db:
         Order.__table__.create(db.connection())
         sqlalchemy.event.listen(db, "after_flush", lambda *_: emit(db, "order", 42, "Flushed", payload))
@@ -103,7 +103,7 @@ def check_payloads_from_a_flush_hook():
             sqlalchemy.text("SELECT aggregateid, payload FROM pillion.outbox WHERE type = 'Flushed'")
         ).all()
     line = {"product": "00000000-0000-0000-0000-000000000007", "kind": "Sent"}
-    assert sent == [("42", [{"total": "9.90", "due": "2027-03-01"}, line, "2027-03-01T00:00:00+00:00", "0.10"])], sent
+    assert sent == [("42", [{"total": "9.90", "dueOn": "2027-03-01"}, line, "2027-03-01T00:00:00+00:00", "0.10"])], sent
 
 
 for commits in (True, False):

@@ -187,7 +187,7 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
     let total = |count: fn(&TypeCounts) -> u64| plan.types.iter().map(count).sum::<u64>();
     for (count, note) in [
         (total(|counts| counts.handled_before), "Handled before, so their handlers will run a second time"),
-        (total(|counts| counts.discarded), "Discarded by a person, and now included"),
+        (total(|counts| counts.discarded), "Discarded earlier, and now included"),
         (
             total(|counts| counts.unknown),
             "Too old to be remembered or never delivered, so they may have been handled before",
