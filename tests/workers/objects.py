@@ -58,7 +58,7 @@ FAILING = {
         "sql prepare": ENDED,
         "open rows": "Close its rows",
         "open inner": "before an inner transaction had ended",
-        "sql beside": "cannot roll back",
+        "sql beside": "ran beside it",
         "sql isolation": "SET TRANSACTION ISOLATION LEVEL",
         "goexit": "ended its goroutine",
         "payload": "cannot parse the payload",

@@ -613,7 +613,7 @@ func (w *worker) attempt(c *connection, slot *slot, taken *take) (*take, error) 
 	name := cmp.Or(taken.events[0].Type, taken.events[0].Topic)
 	ctx, measurement := w.telemetry.start(ctx, name, taken.events, w.routes[name].isBatch)
 	// The handler may change its slice.
-	r := &report{attempt: taken.attempt}
+	r, key := &report{attempt: taken.attempt}, taken.events[0].Key
 	for _, event := range taken.events {
 		r.seqs = append(r.seqs, event.Seq)
 	}
@@ -636,12 +636,12 @@ func (w *worker) attempt(c *connection, slot *slot, taken *take) (*take, error) 
 		c.cut(result.err)
 	}
 
-	measurement.end(r.record(result.err), result.err)
+	measurement.end(r.record(name, key, result.err), result.err)
 	slot.report = r
 	if !c.isUsable() {
 		return nil, nil
 	}
-	_, err := c.run("ROLLBACK")
+	_, err := c.run(c.rollbackSQL)
 	return nil, err
 }
 
@@ -682,24 +682,27 @@ func (w *worker) abandonUnlessEnding(results <-chan attemptResult) {
 }
 
 // record sets and logs the outcome that an error stands for. It returns the outcome's name in the metrics.
-func (r *report) record(err error) string {
-	subject := fmt.Sprintf("event %d", r.seqs[0])
+func (r *report) record(name string, key *string, err error) string {
+	subject := "for the key null"
 	if len(r.seqs) > 1 {
-		subject = fmt.Sprintf("a batch of %d events", len(r.seqs))
+		subject = fmt.Sprintf("for a batch of %d events, so each is tried alone", len(r.seqs))
+	} else if key != nil {
+		subject = fmt.Sprintf("for the key %q", *key)
 	}
 	if retry, ok := findError[RetryAfter](err); ok {
 		r.outcome, r.delay = "postponed", retry.Delay
 		if retry.WholeType {
 			r.outcome = "paused"
+			log.Printf("%q is paused for %g s", name, retry.Delay.Seconds())
 		}
 		return "postponed"
 	}
 	if discard, ok := findError[Discard](err); ok && len(r.seqs) == 1 {
 		r.outcome, r.reason = "discarded", storable(discard.Reason)
-		log.Printf("%s is discarded: %q", subject, discard.Reason)
+		log.Printf("%q is discarded %s: %q", name, subject, discard.Reason)
 	} else {
 		r.outcome, r.reason = "failed", storable(fmt.Sprint(err))
-		log.Printf("%s failed: %v", subject, err)
+		log.Printf("%q failed %s: %v", name, subject, err)
 	}
 	return r.outcome
 }
@@ -742,7 +745,7 @@ type connection struct {
 	alive       context.Context // It ends when the connection is cut, with the reason as its cause.
 	cancel      context.CancelCauseFunc
 
-	server, takeSQL, commitSQL string
+	server, takeSQL, commitSQL, rollbackSQL string
 
 	guard      atomic.Pointer[attempt] // The attempt that checks each outgoing message.
 	isHandling atomic.Bool
@@ -807,12 +810,13 @@ func (c *connection) beginSession(ctx context.Context, function string, argument
 	if c.tx, err = c.db.Begin(ctx); err != nil {
 		return err
 	}
-	session, err := c.query("SELECT server, take_sql, commit_sql FROM "+function+"($1::text[], $2::integer[], $3::float8, $4::integer)", arguments...)
+	statement := "SELECT server, take_sql, commit_sql, rollback_sql FROM " + function + "($1::text[], $2::integer[], $3::float8, $4::integer)"
+	session, err := c.query(statement, arguments...)
 	if err != nil {
 		return err
 	}
 	row := session.Rows[0]
-	c.server, c.takeSQL, c.commitSQL = string(row[0]), string(row[1]), string(row[2])
+	c.server, c.takeSQL, c.commitSQL, c.rollbackSQL = string(row[0]), string(row[1]), string(row[2]), string(row[3])
 	_, err = c.run("COMMIT")
 	return err
 }
@@ -990,7 +994,7 @@ var (
 	errEndedInSQL = fmt.Errorf("%w. For an inner transaction, send BEGIN and its end as separate statements", errEnded)
 	errUnfinished = errors.New("the handler returned before an inner transaction had ended. Commit it or roll it back")
 	errBusy       = errors.New("the handler returned before a statement had ended. Close its rows, and wait for its goroutines")
-	errInterwoven = errors.New("an inner transaction cannot roll back, because other statements of the handler ran beside it. Run them one after another")
+	errInterwoven = errors.New("an inner transaction has rolled back while other statements of the handler ran beside it. Run them inside it, or after it")
 )
 
 // attempt is one call of a handler. It decides which of the handler's statements reach the connection.
@@ -998,12 +1002,13 @@ type attempt struct {
 	connection *connection
 	calls      sync.Mutex // It is held while a call of the handler uses the connection.
 
-	mutex          sync.Mutex
-	hasEnded       bool
-	violation      error        // The refusal that has failed the attempt, even if the handler ignores the error.
-	savepoints     []*savepoint // The open inner transactions.
-	savepointCount int
-	db             *sql.DB
+	mutex           sync.Mutex
+	hasEnded        bool
+	violation       error        // The refusal that has failed the attempt, even if the handler ignores the error.
+	savepoints      []*savepoint // The open inner transactions.
+	savepointCount  int
+	hasUndoneOthers bool // Whether the rollback of an inner transaction has also undone statements that were not its own.
+	db              *sql.DB
 }
 
 // savepoint is an inner transaction.
@@ -1025,6 +1030,9 @@ func (a *attempt) end(handlerErr error) error {
 	a.mutex.Lock()
 	a.hasEnded = true
 	err := cmp.Or(a.violation, handlerErr)
+	if a.hasUndoneOthers {
+		err = cmp.Or(err, errInterwoven)
+	}
 	isUnfinished, db := len(a.savepoints) > 0, a.db
 	a.mutex.Unlock()
 
@@ -1121,22 +1129,21 @@ func (a *attempt) open(owner *sqlConn, modes string) (*savepoint, string) {
 }
 
 // close returns the statements that end an open inner transaction. The caller holds the mutex.
-func (a *attempt) close(closed *savepoint, commits bool) (string, error) {
+func (a *attempt) close(closed *savepoint, commits bool) string {
 	index := slices.Index(a.savepoints, closed)
 	isOverlapped := slices.ContainsFunc(a.savepoints[index:], func(later *savepoint) bool { return later.owner != closed.owner })
-	switch {
-	case !commits && (isOverlapped || closed.isShared):
-		return "", a.violate(errInterwoven)
-	case isOverlapped:
+	if commits && isOverlapped {
 		// A release would end the other owner's transaction too.
 		a.savepoints = slices.Delete(a.savepoints, index, index+1)
-		return "SELECT", nil
+		return "SELECT"
 	}
 	a.savepoints = a.savepoints[:index]
 	if commits {
-		return "RELEASE " + closed.name, nil
+		return "RELEASE " + closed.name
 	}
-	return "ROLLBACK TO " + closed.name + "; RELEASE " + closed.name, nil
+	// This is no violation, because the handler may be passing on an error or an outcome of its own.
+	a.hasUndoneOthers = a.hasUndoneOthers || isOverlapped || closed.isShared
+	return "ROLLBACK TO " + closed.name + "; RELEASE " + closed.name
 }
 
 // translate returns the statements that replace the begin or end of an inner transaction, or else an empty string.
@@ -1151,7 +1158,7 @@ func (a *attempt) translate(owner *sqlConn, query string) (string, error) {
 	case commit, rollback:
 		for _, savepoint := range slices.Backward(a.savepoints) {
 			if savepoint.owner == owner {
-				return a.close(savepoint, kind == commit)
+				return a.close(savepoint, kind == commit), nil
 			}
 		}
 	}
@@ -1221,12 +1228,12 @@ func (a *attempt) endInner(closed *savepoint, commits bool) error {
 	}
 	return a.call(closed.owner, func() error {
 		var statements string
-		err := a.locked(func() (err error) {
+		err := a.locked(func() error {
 			if !slices.Contains(a.savepoints, closed) {
 				return pgx.ErrTxClosed
 			}
-			statements, err = a.close(closed, commits)
-			return err
+			statements = a.close(closed, commits)
+			return nil
 		})
 		if err != nil {
 			return err

@@ -614,7 +614,7 @@ public final class Events {
                     isReplaced = attempt.isAbandoned();
                     if (isReplaced) return null;
                     report = conclude(take, measurement, Objects.requireNonNullElse(session.cutReason(), error));
-                    if (session.isUsable()) session.endTransaction(false);
+                    if (session.isUsable()) session.rollBack();
                     return null;
                 } finally {
                     session.attempt = null;
@@ -639,21 +639,24 @@ public final class Events {
         /** Logs and measures the outcome that an error stands for. */
         private static Report conclude(Take take, Measurement measurement, Throwable error) {
             var seqs = take.events().stream().mapToLong(Event::seq).toArray();
-            var subject = seqs.length > 1 ? "a batch of " + seqs.length + " events" : "event " + seqs[0];
+            var first = take.events().getFirst();
+            var name = quoted(first.name());
+            var subject = seqs.length > 1 ? "for a batch of " + seqs.length + " events, so each is tried alone" : "for the key " + quoted(first.key());
             var request = causes(error).filter(cause -> cause instanceof RetryAfter || cause instanceof Discard).findFirst();
             switch (request.orElse(error)) {
                 case RetryAfter retry -> {
+                    if (retry.isWholeType()) LOG.log(Level.WARNING, name + " is paused for " + seconds(retry.delay()) + " s");
                     measurement.end("postponed", null);
                     return new Report(seqs, take.attempt(), retry.isWholeType() ? "paused" : "postponed", "", retry.delay());
                 }
                 case Discard discard when seqs.length == 1 -> {
                     var reason = discard.getMessage().replace("\0", "");
-                    LOG.log(Level.WARNING, subject + " is discarded: \"" + reason.replaceAll("\\p{Cntrl}", " ") + '"');
+                    LOG.log(Level.WARNING, name + " is discarded " + subject + ": " + quoted(reason));
                     measurement.end("discarded", null);
                     return new Report(seqs, take.attempt(), "discarded", reason, Duration.ZERO);
                 }
                 default -> {
-                    LOG.log(Level.ERROR, subject + " failed", error);
+                    LOG.log(Level.ERROR, name + " failed " + subject, error);
                     measurement.end("failed", error);
                     return new Report(seqs, take.attempt(), "failed", describe(error), Duration.ZERO);
                 }
@@ -792,7 +795,7 @@ public final class Events {
         private final Settings settings;
         private final Method transactionState;
         private final AtomicReference<AbortedException> cutReason = new AtomicReference<>();
-        /** The statements that take and commit, by their text. */
+        /** The statements that take, commit and roll back, by their text. */
         private final Map<String, PreparedStatement> prepared = new HashMap<>();
         private volatile Deadline deadline;
         /** Whether a handler's code may still use the connection. */
@@ -802,6 +805,7 @@ public final class Events {
         private String takeSql;
         private String commitSql;
         private String commitAndTakeSql;
+        private String rollbackSql;
 
         /** Closes {@code owner} when the session ends, or if it cannot be created. */
         static Session of(Connection db, AutoCloseable owner, Settings settings) throws SQLException {
@@ -828,12 +832,13 @@ public final class Events {
             // Through a pooler, the process ids differ. LISTEN does not work there, and prepared statements may be lost.
             isDirect = run("SELECT pg_backend_pid()").getFirst()[0].equals(call(driver, "getBackendPID").toString());
             if (!isDirect && call(driver, "getPrepareThreshold").equals(DEFAULT_PREPARE_THRESHOLD)) call(driver, "setPrepareThreshold", 0);
-            var sql = "SELECT server, take_sql, commit_sql FROM " + settings.functions() + "_session(?, ?, ?::float8, ?)";
+            var sql = "SELECT server, take_sql, commit_sql, rollback_sql FROM " + settings.functions() + "_session(?, ?, ?::float8, ?)";
             var row = run(sql, settings.types(), settings.batchSizes(), seconds(settings.timeLimit()), settings.concurrency()).getFirst();
             endTransaction(true);
             takeSql = row[1];
             commitSql = row[2];
             commitAndTakeSql = commitSql + "; " + takeSql;
+            rollbackSql = row[3];
             server = row[0];
         }
 
@@ -903,6 +908,10 @@ public final class Events {
                 cut(describe(error));
             }
             return null;
+        }
+
+        void rollBack() throws SQLException {
+            limited(() -> execute(rollbackSql, false));
         }
 
         private static String errorContext(SQLException error) throws SQLException {
@@ -1648,6 +1657,11 @@ public final class Events {
     /** Returns an exact number without trailing zeros. */
     private static String seconds(Duration duration) {
         return BigDecimal.valueOf(duration.getSeconds()).add(BigDecimal.valueOf(duration.getNano(), 9)).stripTrailingZeros().toPlainString();
+    }
+
+    /** Keeps a sender's text from forging lines of the log. */
+    private static String quoted(String text) {
+        return text == null ? "null" : '"' + text.replaceAll("[\"\\\\]", "\\\\$0").replaceAll("\\p{Cntrl}", " ") + '"';
     }
 
     /** The limit guards against a cycle of causes. */
