@@ -1,5 +1,5 @@
 // A service that replies to OrderPlaced with InvoiceCreated, until SIGINT or SIGTERM.
-// For traces, set OTEL_EXPORTER_OTLP_ENDPOINT to a collector's HTTP port.
+// For traces and metrics, set OTEL_EXPORTER_OTLP_ENDPOINT to a collector's HTTP port.
 package main
 
 import (
@@ -12,7 +12,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/exporters/otlp/otlpmetric/otlpmetrichttp"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	sdkmetric "go.opentelemetry.io/otel/sdk/metric"
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 
 	"pillion.example/worker/events"
@@ -27,9 +29,10 @@ func createInvoice(ctx context.Context, tx pgx.Tx, event events.Event) error {
 func main() {
 	running, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	stopTracing := startTracing()
+	stopTracing, stopMetrics := startTracing(), startMetrics()
 	err := service.Serve(running, events.Handlers{"OrderPlaced": createInvoice})
 	stopTracing()
+	stopMetrics()
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,7 +40,7 @@ func main() {
 
 // startTracing returns a function that exports the remaining spans.
 func startTracing() func() {
-	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
+	if !isExported("TRACES") {
 		return func() {}
 	}
 	exporter, err := otlptracehttp.New(context.Background())
@@ -46,9 +49,30 @@ func startTracing() func() {
 	}
 	provider := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter))
 	otel.SetTracerProvider(provider)
-	return func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		defer cancel()
-		provider.Shutdown(ctx)
+	return func() { shutDown(provider.Shutdown) }
+}
+
+// startMetrics returns a function that exports the last measurements.
+func startMetrics() func() {
+	if !isExported("METRICS") {
+		return func() {}
 	}
+	exporter, err := otlpmetrichttp.New(context.Background())
+	if err != nil {
+		log.Fatal(err)
+	}
+	provider := sdkmetric.NewMeterProvider(sdkmetric.WithReader(sdkmetric.NewPeriodicReader(exporter)))
+	otel.SetMeterProvider(provider)
+	return func() { shutDown(provider.Shutdown) }
+}
+
+func isExported(kind string) bool {
+	hasEndpoint := os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") != "" || os.Getenv("OTEL_EXPORTER_OTLP_"+kind+"_ENDPOINT") != ""
+	return hasEndpoint && os.Getenv("OTEL_"+kind+"_EXPORTER") != "none"
+}
+
+func shutDown(shutdown func(context.Context) error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	shutdown(ctx)
 }

@@ -55,7 +55,7 @@ node)
   ;;
 go)
   cp "$examples"/workers/go.{mod,sum} .
-  [[ -z $libraries ]] || go get gorm.io/gorm@v1.31.2 gorm.io/driver/postgres@v1.6.3 go.opentelemetry.io/otel/sdk/metric@v1.48.0 >&2
+  [[ -z $libraries ]] || go get gorm.io/gorm@v1.31.2 gorm.io/driver/postgres@v1.6.3 >&2
   go vet ./... && go build -o worker . || exit
   words=("$PWD/worker")
   ;;
