@@ -288,6 +288,7 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 test-workers: test-needs ## Run one list of cases against the workers for Python, Django, Node.js, Go and Java, with their ORMs, directly and through PgBouncer; fetches their libraries; ONLY=go
 	$(build-debug)
 	python3 -B tests/workers/run.py $(BUILD)/debug/pillion $(ONLY)
+	python3 -B tests/workers/objects.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/workers/sending.py $(BUILD)/debug/pillion $(ONLY)
 

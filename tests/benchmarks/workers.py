@@ -1,112 +1,107 @@
-"""Benchmarks the five workers beside Graphile Worker and a bare DELETE loop. `make bench-workers` runs it.
+"""Benchmarks the five workers beside Graphile Worker. `make bench-workers` runs it.
 
-Each drains a backlog on the same server, with a handler that does nothing and a different key for each event.
+Each drains a backlog over 1,000 keys on the same server, with a handler that inserts one row for each event.
 """
 
 import argparse
 import os
-import re
 import shutil
 import statistics
 import sys
 import time
 from contextlib import contextmanager
-from functools import partial
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from delivery import POSTGRES, Failed, Postgres, Program, connect, run, scratch_folder, wait_for
+from delivery import POSTGRES, Postgres, Program, connect, run, scratch_folder, wait_for
 from measuring import number
 
 TESTS = Path(__file__).resolve().parents[1]
 SERVICES = {
-    "python": "service.py",
-    "django": "manage.py",
-    "node": "service.mjs",
     "go": "service.go",
     "java": "Service.java",
+    "node": "service.mjs",
+    "python": "service.py",
+    "django": "manage.py",
 }
-BACKLOG, WARM_UP_SECONDS, SECONDS = 100_000, 2, 4
-LIMIT = "pgbench, bare loop"
-STATEMENTS = {
-    LIMIT: """DELETE FROM pillion.received_events WHERE seq = (
-        SELECT seq FROM pillion.received_events ORDER BY seq LIMIT 1 FOR UPDATE SKIP LOCKED) RETURNING *""",
-    "pgbench, take_types": "SELECT * FROM pillion.received_events_take_types('{Nothing}')",
-    "pgbench, take": "SELECT * FROM pillion.received_events_take()",
-}
-EVENTS = f"""TRUNCATE pillion.received_events;
-    INSERT INTO pillion.received_events (id, type, key, payload, topic, partition, record_offset, lane)
-    SELECT gen_random_uuid(), 'Nothing', n, repeat('x', 256), 'orders', 0, n, n FROM generate_series(1, {BACKLOG}) n"""
-JOBS = f"""TRUNCATE graphile_worker._private_jobs;
-    SELECT count(*) FROM graphile_worker.add_jobs(ARRAY(
-        SELECT ('nothing', to_json(repeat('x', 256)), NULL, NULL, NULL, NULL, NULL, NULL)::graphile_worker.job_spec
-        FROM generate_series(1, {BACKLOG})))"""
+# The number of handlers, the size of a payload, and the size of the backlog.
+LOADS = [(1, 250, 40_000), (8, 250, 80_000), (1, 100_000, 4000), (8, 100_000, 4000)]
+KEYS, WARM_UP_SECONDS, SECONDS = 1000, 1.5, 2.5
+BASELINE = "Graphile Worker"
+# PostgreSQL cannot compress the padding.
+PAYLOAD = """json_build_object('steps', '[{{"do": "sql", "text": "INSERT INTO effects DEFAULT VALUES"}}]'::json,
+    'padding', (SELECT left(string_agg(md5(n::text), ''), {size} - 90) FROM generate_series(0, {size} / 32) n))"""
+EVENTS = f"""INSERT INTO pillion.received_events (id, type, key, payload, topic, partition, record_offset, lane, ready_at, earlier_from)
+    SELECT gen_random_uuid(), '{{type}}', n % {KEYS}, payload, 'orders', 0, n, n % {KEYS}, CASE WHEN n <= {KEYS} THEN clock_timestamp() END, NULL
+    FROM (SELECT {PAYLOAD}::text OFFSET 0) p (payload), generate_series(1, {{count}}) n"""
+JOBS = f"""SELECT count(*) FROM graphile_worker.add_jobs(ARRAY(
+    SELECT ('run', payload, NULL, NULL, NULL, NULL, NULL, NULL)::graphile_worker.job_spec
+    FROM (SELECT {PAYLOAD} OFFSET 0) p (payload), generate_series(1, {{count}})))"""
 GRAPHILE = """import { Logger, run, runMigrations } from "graphile-worker";
 const options = { connectionString: process.env.DATABASE_URL, logger: new Logger(() => () => {}) };
+const tuning = process.env.TUNED ? { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 } : {};
+const worker = { concurrentJobs: Number(process.env.CONCURRENCY), ...tuning };
 if (!process.env.CONCURRENCY) await runMigrations(options);
-else await run({ ...options, concurrency: Number(process.env.CONCURRENCY), taskList: { nothing() {} } });
+else await run({ ...options, preset: { worker }, taskList: { run: ({ steps }, { query }) => query(steps[0].text) } });
 """
 
 
-def fill(database, statements, table):
-    database.execute(statements)
-    database.execute(f"VACUUM ANALYZE {table}")
-    database.execute("CHECKPOINT")
+@dataclass
+class Contender:
+    command: list
+    table: str
+    fill: str
+    event_type: str = ""
+    variables: dict = field(default_factory=dict)
 
 
-def drain(postgres, folder, command, statements, table, handlers):
-    """Returns the rows per second that a program removes from the table."""
+def drain(postgres, folder, contender, load):
+    """Returns the events per second between the end of the warm-up and that of the time or the backlog."""
+    handlers, size, count = load
     jdbc = f"jdbc:postgresql://127.0.0.1:{postgres.port}/postgres?user=postgres"
     variables = {"DATABASE_URL": postgres.url, "JDBC_DATABASE_URL": jdbc, "CONCURRENCY": str(handlers)}
     with connect(postgres.url) as database:
+        database.execute(f"TRUNCATE effects, {contender.table} RESTART IDENTITY")
+        database.execute(contender.fill.format(type=contender.event_type, size=size, count=count))
+        database.execute(f"VACUUM ANALYZE {contender.table}")
+        database.execute("CHECKPOINT")
 
-        def remaining():
-            return database.execute(f"SELECT count(*), extract(epoch FROM now())::float FROM {table}").fetchone()
+        def progress_after(seconds, events):
+            deadline = time.monotonic() + seconds
+            while True:
+                (handled,) = database.execute("SELECT coalesce(pg_sequence_last_value('effects_n_seq'), 0)").fetchone()
+                if handled >= events or time.monotonic() >= deadline:
+                    return handled, time.monotonic()
+                time.sleep(0.02)
 
-        fill(database, statements, table)
-        with Program("the worker", command, folder / "worker.log", variables) as worker:
-            wait_for("the first event", lambda: worker.check() or remaining()[0] < BACKLOG)
-            time.sleep(WARM_UP_SECONDS)
-            before, start = remaining()
-            time.sleep(SECONDS)
-            after, end = remaining()
-    if after == 0:
-        raise Failed("the backlog is too small for this machine")
-    return (before - after) / (end - start)
-
-
-def pgbench(postgres, folder, statement, clients):
-    with connect(postgres.url) as database:
-        fill(database, EVENTS, "pillion.received_events")
-        script = folder / "take.sql"
-        script.write_text(f"BEGIN;\n{statement};\nCOMMIT;\n")
-        flags = ["--no-vacuum", f"--client={clients}", f"--time={SECONDS}", f"--file={script}"]
-        output = run([f"{postgres.binaries}/pgbench", *flags, postgres.url])
-        (remaining,) = database.execute("SELECT count(*) FROM pillion.received_events").fetchone()
-    # A transaction that has taken nothing does not count.
-    transactions = int(re.search(r"actually processed: (\d+)", output)[1])
-    return float(re.search(r"tps = ([\d.]+)", output)[1]) * (BACKLOG - remaining) / transactions
+        with Program("the worker", contender.command, folder / "worker.log", variables | contender.variables) as worker:
+            wait_for("the first event", lambda: worker.check() or progress_after(0.2, 1)[0], pause=0)
+            before, start = progress_after(WARM_UP_SECONDS, count * 0.3)
+            after, end = progress_after(SECONDS, count * 0.9)
+        database.execute(f"TRUNCATE {contender.table}")
+    return (after - before) / (end - start)
 
 
 def contenders(pillion, postgres, folder, languages):
-    """Returns a function for each, which measures its rate with a number of handlers."""
-    all_of_them = {name: partial(pgbench, postgres, folder, statement) for name, statement in STATEMENTS.items()}
+    run(["npm", "--prefix", folder / "graphile", "install", "--ignore-scripts", "graphile-worker@0.18"], seconds=600)
+    command = [shutil.which("node"), folder / "graphile/run.mjs"]
+    command[1].write_text(GRAPHILE)
+    run(command, {"DATABASE_URL": postgres.url})
+    jobs = "graphile_worker._private_jobs"
+    found = {
+        BASELINE: Contender(command, jobs, JOBS),
+        f"{BASELINE}, with its batching": Contender(command, jobs, JOBS, variables={"TUNED": "1"}),
+    }
     for language in languages:
         (folder / language).mkdir()
         service = TESTS / "tests/subscriptions/services" / SERVICES[language]
         build = [TESTS / "tests/subscriptions/build_worker.sh", pillion, language, service, folder / language]
-        command = run(build, seconds=1200).splitlines()
-        all_of_them[language] = partial(drain, postgres, folder, command, EVENTS, "pillion.received_events")
-    if "node" in languages:
-        run(
-            ["npm", "--prefix", folder / "graphile", "install", "--ignore-scripts", "graphile-worker@0.17"], seconds=600
+        command = run([*build, "libraries"], seconds=1200).splitlines()
+        found[language] = Contender(command, "pillion.received_events", EVENTS, "Run")
+        found[f"{language}, batches"] = Contender(
+            command, "pillion.received_events", EVENTS, "Batch", {"BATCH_SIZE": "100"}
         )
-        command = [shutil.which("node"), folder / "graphile/run.mjs"]
-        command[1].write_text(GRAPHILE)
-        run(command, {"DATABASE_URL": postgres.url})
-        all_of_them["Graphile Worker"] = partial(
-            drain, postgres, folder, command, JOBS, "graphile_worker._private_jobs"
-        )
-    return all_of_them
+    return found
 
 
 @contextmanager
@@ -115,6 +110,7 @@ def database_with_tables(pillion, folder):
     try:
         init = ["subscription", "init", "bench", "--table=pillion.received_events", f"--postgres={postgres.url}"]
         run([pillion, *init, "--apply"])
+        postgres.query("CREATE TABLE effects (n bigserial)")
         yield postgres
     finally:
         postgres.stop()
@@ -123,20 +119,21 @@ def database_with_tables(pillion, folder):
 def main(pillion, languages, rounds):
     rates = {}
     with scratch_folder() as folder, database_with_tables(pillion, folder) as postgres:
-        measures = contenders(pillion, postgres, folder, languages)
+        measured = contenders(pillion, postgres, folder, languages)
         for _ in range(rounds):
-            for handlers in (1, 8):
-                for name, measure in measures.items():
-                    rate = measure(handlers)
-                    rates.setdefault(name, {1: [], 8: []})[handlers].append(rate)
-                    print(f"{name}, {handlers}: {number(rate)}", file=sys.stderr)
+            for load in LOADS:
+                for name, contender in measured.items():
+                    rate = drain(postgres, folder, contender, load)
+                    rates.setdefault(name, {}).setdefault(load, []).append(rate)
+                    print(f"{name}, {load}: {number(rate)}", file=sys.stderr)
 
-    print("| Events per second | 1 handler | Share of the limit | 8 handlers | Share of the limit |\n|-|-|-|-|-|")
-    for name, by_handlers in rates.items():
+    columns = " | ".join(f"{handlers} × {size:,} bytes" for handlers, size, _ in LOADS)
+    print(f"| Events per second, and the ratio to {BASELINE} | {columns} |\n|-|-|-|-|-|")
+    for name, by_load in rates.items():
         cells = []
-        for handlers, values in by_handlers.items():
-            shares = [value / limit for value, limit in zip(values, rates[LIMIT][handlers], strict=True)]
-            cells += [number(statistics.median(values)), f"{statistics.median(shares):.2f}"]
+        for load, values in by_load.items():
+            ratios = [value / baseline for value, baseline in zip(values, rates[BASELINE][load], strict=True)]
+            cells.append(f"{number(statistics.median(values))} ({statistics.median(ratios):.1f})")
         print(f"| {name} | {' | '.join(cells)} |")
 
 

@@ -1,23 +1,44 @@
-"""Runs the cases that only Go and Java have: each object through which a handler can reach its connection.
+"""Runs the cases that only one library has, such as each object through which a handler can reach its connection.
 
-Usage: objects.py PILLION [go|java]
+Usage: objects.py PILLION [python|django|node|go|java]
 
-A program in `objects` has a handler for each case, which the event's key selects. It also checks its spans and metrics.
+A program in `objects` has a handler for each case, which the event's key selects. Go's and Java's also check their
+spans and metrics.
 """
 
 import sys
 from pathlib import Path
 
 from cases import NO_RETRIES
-from stage import ROOT, Library, Server, Stage, expect, literal
+from stage import ROOT, SERVICES, Library, Server, Stage, expect, literal
 
 sys.path.insert(0, str(ROOT / "tests/peers"))
 from harness import run, scratch_folder
 
 ENDED = "must not commit or roll back"
-PROGRAMS = {"go": "handlers.go", "java": "Handlers.java"}
-# Each handler that commits leaves these effects. All insert `undone` wherever a rollback must follow.
+BESIDE = "other statements of the handler ran beside it"
+# Each library's language and program.
+PROGRAMS = {
+    "psycopg": ("python", "handlers.py"),
+    "sqlalchemy": ("python", "handlers.py"),
+    "django": ("django", "django_handlers.py"),
+    "pg": ("node", "handlers.mjs"),
+    "drizzle": ("node", "handlers.mjs"),
+    "go": ("go", "handlers.go"),
+    "java": ("java", "Handlers.java"),
+}
+# Each handler that commits or discards leaves these effects. All insert `undone` wherever a rollback must follow.
 COMMITTING = {
+    "psycopg": {"tasks inside": "kept", "task group": ""},
+    "sqlalchemy": {"after a cancellation": "kept"},
+    "django": {
+        "locking iterator": "after:first first",
+        "durable": "kept",
+        "setting of on_commit": "",
+        "after on_commit": "tenant:",
+    },
+    "pg": {"callback": "kept"},
+    "drizzle": {"lazy query": "kept", "concurrent commits": "1 2 3", "outcome beside a read": ""},
     "go": {
         "conn savepoint": "kept",
         "conn kept": "",
@@ -46,6 +67,11 @@ COMMITTING = {
 }
 # Each of these fails with such an error, and has no effect, although most ignore the refusal.
 FAILING = {
+    "psycopg": {"beside": BESIDE, "not awaited": "has not awaited", "thread": "time limit"},
+    "sqlalchemy": {"cancelled": "TimeoutError", "routed": "afterwards", "driver rollback": ENDED},
+    "django": {"marked": "for a rollback", "overdue": "time limit"},
+    "pg": {"beside": BESIDE},
+    "drizzle": {},
     "go": {
         "conn commit": ENDED,
         "conn rollback": ENDED,
@@ -75,18 +101,22 @@ FAILING = {
         "payload": "cannot parse the payload",
     },
 }
+REPORT_TELEMETRY = ["go", "java"]
 # The service's own settings must not weaken a guard.
 URL_PARAMETERS = {"go": ["", "?default_query_exec_mode=exec"], "java": ["", "&autosave=always&cleanupSavepoints=true"]}
 
 
 def check(stage, parameters):
-    language = stage.library.language
-    committing, failing = COMMITTING[language], FAILING[language]
+    name = stage.library.name
+    committing, failing = COMMITTING[name], FAILING[name]
     stage.server.create(stage.database)
     stage.sql(f"{NO_RETRIES}; ALTER TABLE effects ADD key text DEFAULT current_setting('test.key', true)")
-    stage.deliver(*[(key,) for key in [*committing, *failing]], event_type="Case")
-    stage.deliver(("a",), ("b",), event_type="Batch")
-    stage.sql(f"UPDATE received_events SET tracingspancontext = 'traceparent=00-{'1' * 32}-{'2' * 16}-01' WHERE type = 'Batch'")
+    stage.deliver(*[(key,) for key in [*failing, *committing]], event_type="Case")
+    if name in REPORT_TELEMETRY:
+        stage.deliver(("a",), ("b",), event_type="Batch")
+        stage.sql(
+            f"UPDATE received_events SET tracingspancontext = 'traceparent=00-{'1' * 32}-{'2' * 16}-01' WHERE type = 'Batch'"
+        )
     url, jdbc = stage.urls()
     stage.start(DATABASE_URL=url + parameters, JDBC_DATABASE_URL=jdbc + parameters)
     stage.until("SELECT count(*), count(error) FROM received_events", f"{len(failing)} {len(failing)}")
@@ -100,6 +130,13 @@ def check(stage, parameters):
         expect(f"{key} fails with {found!r}, which has {error!r}", error in found, True)
     expect("effects of failures", stage.sql("SELECT count(*) FROM effects WHERE name = 'undone'"), "0")
 
+    if name in REPORT_TELEMETRY:
+        check_telemetry(stage, committing, failing)
+    else:
+        stage.stop()
+
+
+def check_telemetry(stage, committing, failing):
     stage.release()
     expect("the exit code", stage.exit_code(), 0)
     lines = [line for line in stage.log().splitlines() if line.startswith("telemetry: ")]
@@ -113,19 +150,21 @@ def check(stage, parameters):
 def main(pillion, languages, folder):
     build = ROOT / "tests/tests/subscriptions/build_worker.sh"
     with Server(folder / "server", run([pillion, "subscription", "init", "billing"])) as server:
-        for language in languages:
-            (folder / language).mkdir()
-            program = ROOT / "tests/workers/objects" / PROGRAMS[language]
-            command = run([build, pillion, language, program, folder / language, "libraries"], seconds=1200).splitlines()
+        for name, (language, file) in PROGRAMS.items():
+            if language not in languages:
+                continue
+            (folder / name).mkdir()
+            program = ROOT / "tests/workers/objects" / file
+            command = run([build, pillion, language, program, folder / name, "libraries"], seconds=1200).splitlines()
             for is_pooled in [False, True]:
-                for parameters in URL_PARAMETERS[language]:
-                    with Stage(Library(language, language, True), command, is_pooled, server, folder) as stage:
+                for parameters in URL_PARAMETERS.get(name, [""]):
+                    with Stage(Library(name, language, True), command, is_pooled, server, folder) as stage:
                         check(stage, parameters)
-            print(f"{language}: no object breaks a handler's transaction, directly or through PgBouncer", flush=True)
+            print(f"{name}: no object breaks a handler's transaction, directly or through PgBouncer", flush=True)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(PROGRAMS):
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(SERVICES):
         sys.exit(__doc__)
     with scratch_folder() as scratch:
-        main(Path(sys.argv[1]).resolve(), sys.argv[2:] or PROGRAMS, scratch)
+        main(Path(sys.argv[1]).resolve(), sys.argv[2:] or SERVICES, scratch)

@@ -614,6 +614,8 @@ class Attempt {
     if (end && savepoint) {
       const isInnermost = savepoint === this.#savepoints.at(-1);
       this.#savepoints.splice(this.#savepoints.indexOf(savepoint), 1);
+      // Its savepoint may be gone, and the attempt can no longer commit.
+      if (this.#hasUndoneOthers) return "";
       if (end[1]) return isInnermost ? `RELEASE ${savepoint.name}` : "SELECT";
       if (isInnermost && !savepoint.isShared) return `ROLLBACK TO ${savepoint.name}; RELEASE ${savepoint.name}`;
       // The handler may be passing on an error or an outcome of its own, which this must not replace.

@@ -927,7 +927,9 @@ class _Attempt:
         # A task group wraps the outcomes of its tasks.
         while isinstance(error, ExceptionGroup) and error.split((RetryAfter, Discard))[1] is None:
             error = max(error.exceptions, key=lambda outcome: getattr(outcome, "seconds", -math.inf))
-        subject = f"for the key {self._key!r}" if len(self._seqs) == 1 else f"for a batch of {len(self._seqs)} events, so each is tried alone"
+        subject = f"for the key {self._key!r}"
+        if len(self._seqs) > 1:
+            subject = f"for a batch of {len(self._seqs)} events, so each is tried alone"
         report: _Report | None = None
         if error is None:
             outcome = "handled"

@@ -11,7 +11,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session
 
 URL = os.environ["DATABASE_URL"]
-engine = create_async_engine(URL.replace("postgresql:", "postgresql+psycopg:"), connect_args={"prepare_threshold": None})
+engine = create_async_engine(
+    URL.replace("postgresql:", "postgresql+psycopg:"), connect_args={"prepare_threshold": None}
+)
 
 
 class RoutingSession(Session):
