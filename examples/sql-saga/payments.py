@@ -1,13 +1,11 @@
 """The payment service charges for each order, and refunds the charge if the order is cancelled."""
 
 # region: handle
-import json
-
 from events import Database, Event, emit, serve
 
 
 def charge(db: Database, event: Event) -> None:
-    order = json.loads(event["payload"]) | {"id": event["key"]}
+    order = event["data"] | {"id": event["key"]}
     debit = "UPDATE accounts SET balance = balance - %(amount)s WHERE customer = %(customer)s AND balance >= %(amount)s"
     if paid := db.execute(debit, order).rowcount:
         db.execute("INSERT INTO charges VALUES (%(id)s, %(customer)s, %(amount)s)", order)

@@ -17,7 +17,7 @@ await serve({
       return;
     }
     await db.query("INSERT INTO reservations VALUES ($1)", [event.key]);
-    await emit(db, "stock", event.key, "StockReserved", JSON.parse(event.payload ?? "{}"));
+    await emit(db, "stock", event.key, "StockReserved", event.data);
   },
 
   async OrderCancelled(db, event) {

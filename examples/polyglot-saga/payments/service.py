@@ -1,6 +1,5 @@
 """The payment service charges for a reserved book, and refunds the charge if the book is released."""
 
-import json
 import time
 
 from events import Database, Event, connect, emit, serve
@@ -12,7 +11,7 @@ TABLES = """
 
 
 def charge(db: Database, event: Event) -> None:
-    order = json.loads(event["payload"]) | {"id": event["key"]}
+    order = event["data"] | {"id": event["key"]}
     if order["customer"] == "carol":
         time.sleep(4)  # Her bank is slow, which lets you try the timeout.
     debit = "UPDATE accounts SET balance = balance - %(amount)s WHERE customer = %(customer)s AND balance >= %(amount)s"
