@@ -98,6 +98,8 @@ FAILING = {
         "prepared": ENDED,
         "isolation": "another isolation level",
         "transactional then failure": "afterwards",
+        "wrapped pool": "afterwards",
+        "requires new": "outside the event's transaction",
         "payload": "cannot parse the payload",
     },
 }

@@ -32,12 +32,22 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
+    /// An event that keeps failing. Its whole age counts, because other events may pause its type again and again.
+    fn failing_for_long(self, queue: &Queue) -> Option<&QueuedEvent> {
+        queue.failing_events.iter().chain(queue.longest_waiting()).find(|event| {
+            event.is_failing
+                && event.attempts >= STUCK_ATTEMPTS
+                && Duration::from_millis(event.age_ms) >= self.stuck_time
+        })
+    }
+
     /// If events are stuck, the time for which that must be observed before it is critical.
     fn stuck_after(self, queue: &Queue, is_growing: bool) -> Option<Duration> {
-        let is_old = |event: &QueuedEvent| event.waiting_time() >= self.stuck_time;
-        let keeps_failing = |event: &QueuedEvent| event.is_failing && event.attempts >= STUCK_ATTEMPTS && is_old(event);
-        let oldest = queue.longest_waiting().filter(|event| is_old(event))?;
-        if is_growing || queue.failing_events.iter().chain([oldest]).any(keeps_failing) {
+        if self.failing_for_long(queue).is_some() {
+            return Some(Duration::ZERO);
+        }
+        queue.longest_waiting().filter(|event| event.waiting_time() >= self.stuck_time)?;
+        if is_growing {
             return Some(Duration::ZERO);
         }
         // A slow handler may be working on the backlog.
@@ -172,7 +182,7 @@ pub(super) fn problems(
         problems.push(codes::EVENT_HELD.of(subject, holder.to_string()).after(HANDLER_TIME, holder.transaction));
     }
     let failing = || codes::EVENTS_FAILING.of(subject, events(queue.failing, "failing"));
-    let Some(oldest) = queue.longest_waiting() else {
+    let Some(oldest) = queue.longest_waiting().or_else(|| waiting?.failing_for_long(queue)) else {
         // A failing event can have a paused type.
         problems.extend((queue.failing > 0).then(|| failing().critical_if(false)));
         return problems;

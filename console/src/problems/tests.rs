@@ -218,6 +218,23 @@ fn an_event_that_is_postponed_again_and_again_is_no_problem_and_hides_none() {
     assert_eq!(with_other_key(true), ["300: warning events-unhandled", "800: critical events-unhandled"]);
 }
 
+#[test]
+fn the_pauses_of_a_type_do_not_hide_an_event_that_keeps_failing() {
+    let found = changes(|second| {
+        // Other events pause its type for a minute, again and again.
+        let event = json!({
+            "seq": 1, "topic": "t", "partition": 0, "offset": 0, "attempts": 9, "isFailing": true,
+            "ageMs": second * 1000, "sentAgeMs": 0, "retryInMs": 0, "postponedForMs": 60_000,
+        });
+        let queue = json!({ "pending": 9, "failing": 1, "oldest": event, "failingEvents": [event] });
+        let queue = serde_json::from_value(queue).unwrap();
+        let seen = SubscriptionSnapshot { state: SubscriptionState::Delivering, queue, ..Default::default() };
+        let waiting = subscriptions::Waiting { stuck_time: Duration::from_secs(900), since_advance: None };
+        subscriptions::problems(&subject(), &seen, None, true, Some(waiting))
+    });
+    assert_eq!(found, ["0: warning events-failing", "900: critical events-failing"]);
+}
+
 fn broker(change: impl Fn(&mut broker::Facts)) -> Vec<String> {
     let mut facts = broker::Facts::default();
     change(&mut facts);

@@ -34,6 +34,7 @@ import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
+import org.springframework.transaction.support.TransactionTemplate;
 import pillion.Events;
 import pillion.Events.Event;
 import tools.jackson.databind.json.JsonMapper;
@@ -163,6 +164,15 @@ public class Handlers {
                 LEDGER.book("undone", false);
                 throw new IllegalStateException("afterwards");
             }
+            case "wrapped pool" -> {
+                JdbcClient.create(POOL).sql(UNDONE).update();
+                throw new IllegalStateException("afterwards");
+            }
+            case "requires new" -> {
+                var separate = new TransactionTemplate(new JdbcTransactionManager(SOURCE));
+                separate.setPropagationBehavior(TransactionTemplate.PROPAGATION_REQUIRES_NEW);
+                separate.executeWithoutResult(_ -> separate.executeWithoutResult(_ -> EVENTS.emit(SOURCE, "order", 1, "Sent", null)));
+            }
             case "payload" -> event.data(Integer.class);
             default -> throw new IllegalArgumentException("unknown case");
         }
@@ -197,7 +207,7 @@ public class Handlers {
             .buildAndRegisterGlobal();
 
         POOL.setJdbcUrl(System.getenv("JDBC_DATABASE_URL"));
-        POOL.setMaximumPoolSize(2);
+        POOL.setMaximumPoolSize(3);
         var worker = EVENTS.worker(Map.of("Case", Handlers::handle, "Batch", Events.batch((_, _) -> {}))).dataSource(SOURCE).start();
         while (!Files.exists(Path.of(System.getenv("RELEASE_FILE")))) Thread.sleep(50);
         worker.stop();

@@ -360,6 +360,7 @@ public final class Events {
             if (givenUp.stream().anyMatch(handlers::containsKey)) {
                 throw new IllegalStateException("givenUp must have only event types that have no handler");
             }
+            Spring.refuseRouting(dataSource);
             var connector = dataSource != null ? new DataSourceConnector(dataSource) : UrlConnector.parse(url);
             var settings = new Settings(schema + ".received_events", handlers, givenUp, concurrency, timeLimit, stopTimeout, dataSource, reader);
             supervisor = new Supervisor(settings, connector, done);
@@ -1443,6 +1444,9 @@ public final class Events {
         private static final Class<?> MANAGER = find("org.springframework.transaction.support.TransactionSynchronizationManager");
         private static final Class<?> HOLDER = find("org.springframework.jdbc.datasource.ConnectionHolder");
         private static final Class<?> TRANSLATOR = find("org.springframework.jdbc.support.SQLExceptionSubclassTranslator");
+        private static final Class<?> WRAPPER = find("org.springframework.jdbc.datasource.DelegatingDataSource");
+        private static final Class<?> ROUTER = find("org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource");
+        private static final ThreadLocal<Boolean> IS_HANDLING = ThreadLocal.withInitial(() -> false);
 
         interface Binding extends AutoCloseable {
             @Override
@@ -1460,14 +1464,48 @@ public final class Events {
         /** Spring sees a connection without a transaction. It uses that one, and its own transactions become savepoints. */
         static Binding bind(DataSource source, Connection db) throws SQLException {
             if (source == null || HOLDER == null) return () -> {};
-            call(MANAGER, "bindResource", source, construct(HOLDER, db));
-            return () -> call(MANAGER, "unbindResourceIfPossible", source);
+            var holder = construct(HOLDER, db);
+            var sources = withTargets(source);
+            for (var one : sources) {
+                if (Boolean.FALSE.equals(call(MANAGER, "hasResource", one))) call(MANAGER, "bindResource", one, holder);
+            }
+            IS_HANDLING.set(true);
+            return () -> {
+                IS_HANDLING.remove();
+                for (var one : sources) call(MANAGER, "unbindResourceIfPossible", one);
+            };
+        }
+
+        /** A routing source would choose its database before any handler has said which tenant it means. */
+        static void refuseRouting(DataSource source) {
+            if (ROUTER != null && withTargets(source).stream().anyMatch(ROUTER::isInstance)) {
+                throw new IllegalStateException("a worker cannot use a routing data source. Pass the one of the events' database");
+            }
+        }
+
+        /** Returns the source and those that it wraps, because Spring looks a connection up under any of them. */
+        private static List<Object> withTargets(DataSource source) {
+            return Stream.<Object>iterate(source, Objects::nonNull, Spring::target).limit(10).toList();
+        }
+
+        private static Object target(Object source) {
+            try {
+                return WRAPPER != null && WRAPPER.isInstance(source) ? invoke(WRAPPER.getMethod("getTargetDataSource"), source) : null;
+            } catch (NoSuchMethodException | SQLException error) {
+                throw new IllegalStateException("cannot find the target of a data source", error);
+            }
         }
 
         static Connection currentConnection(DataSource source) throws SQLException {
             if (HOLDER == null) throw new IllegalStateException("a data source needs Spring's JDBC module. Pass the transaction's connection");
             var holder = call(MANAGER, "getResource", source);
-            if (holder != null && call(holder, "getConnection") instanceof Connection db && (isLent(db) || !db.getAutoCommit())) return db;
+            var db = holder == null ? null : (Connection) call(holder, "getConnection");
+            if (db != null && isLent(db)) return db;
+            if (IS_HANDLING.get()) {
+                throw new IllegalStateException("this would send outside the event's transaction, and again with each retry. "
+                    + "In a handler, use the worker's data source, and no inner REQUIRES_NEW");
+            }
+            if (db != null && !db.getAutoCommit()) return db;
             throw new IllegalStateException("Spring has no transaction on this data source. Use @Transactional or a TransactionTemplate");
         }
 

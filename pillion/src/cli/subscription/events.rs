@@ -187,7 +187,11 @@ impl EventFlags {
         if let Some(holder) = &affected.holder {
             ensure!(is_done, "no such event is waiting: {holder}");
         }
-        ensure!(is_done, "no such event is waiting; `pillion subscription failing {name}` lists them");
+        ensure!(
+            is_done,
+            "no such event is waiting; `pillion subscription failing {name}` lists them. To end a type's pause, run \
+             `pillion subscription retry {name} --postponed`"
+        );
         let mut stdout = std::io::stdout().lock();
         if self.common.json {
             return Ok(write_json(&mut stdout, &json!(affected))?);
