@@ -165,7 +165,7 @@ DECLARE
     open_types text[];
     type_name text;
     taken bigint[];
-    followers bigint[];
+    followers bigint[] := ARRAY[]::bigint[];
     keys_left integer;
     head record;
     event {table};
@@ -204,7 +204,9 @@ BEGIN
         END IF;
         -- Each key of a batch costs an update of its next event, so keys with a backlog are taken only as far as needed.
         IF head.seq IS NOT NULL AND max_events > 1 THEN
-            followers := {table_followers}(head.lane, head.seq, open_types, least(max_events, max_per_key) - 1);
+            IF max_per_key > 1 THEN
+                followers := {table_followers}(head.lane, head.seq, open_types, least(max_events, max_per_key) - 1);
+            END IF;
             keys_left := ceil(max_events / (cardinality(followers) + 1.0)) - 1;
             taken := taken || {table_claim}(open_types, bookmarks, keys_left, head.seq);
         END IF;
