@@ -157,7 +157,8 @@ async fn a_forgotten_reader_fills_the_disk_without_a_loss_and_the_printed_comman
     };
     let mut pillion = run(&["billing", "forgotten"]).await?;
     database.batch_execute(&send(1, 1)).await?;
-    wait_for("the first event", || async { Ok((count("forgotten").await? == 1).then_some(())) }).await?;
+    // A subscription may create its table after the process has become ready.
+    wait_for("the first event", || async { Ok(count("forgotten").await.ok().filter(|events| *events == 1)) }).await?;
     pillion.terminate().await?;
 
     let pillion = run(&["billing"]).await?;
