@@ -56,7 +56,8 @@ async fn a_key_that_fails_for_ever_is_named_and_can_be_retried_and_discarded() -
 
     assert!(scene.command("discard billing --key ';--").fail().await?.contains("no such event"));
     scene.command("retry billing --key a").succeed().await?;
-    assert_eq!(words(&scene.database, &format!("BEGIN; {TAKE}; ROLLBACK")).await?, "a1");
+    // The earlier take has read the rows of 2,000 failures, and its bookmarks can hide the event for a few seconds.
+    scene.until(&format!("BEGIN; {TAKE}; ROLLBACK"), "a1").await?;
     assert_eq!(scene.command("discard billing --all --json").json().await?["events"][0]["offset"], 0);
     scene.until_received("a2 a3 a4 b2").await?;
     scene.database.batch_execute("SELECT received_events_fail(2, 'again')").await?;
