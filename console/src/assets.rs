@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 36] = [
+static ASSETS: [Asset; 37] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
@@ -73,6 +73,7 @@ static ASSETS: [Asset; 36] = [
     script!("payload.js"),
     script!("problems.js"),
     script!("produce.js"),
+    script!("redeliver.js"),
     script!("replicas.js"),
     script!("sagas.js"),
     script!("server.js"),

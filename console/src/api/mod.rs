@@ -23,6 +23,7 @@ mod messages;
 mod overview;
 mod payload;
 mod produce;
+mod redelivery;
 mod replica_set;
 mod reset_offsets;
 mod rows;
@@ -99,7 +100,7 @@ const ROUTES: &[Route] = &[
     ("/api/subscription/events", Role::Operator, || get(waiting::of_subscription)),
     ("/api/subscription/retry", Role::Operator, || post(subscriptions::retry)),
     ("/api/subscription/discard", Role::Operator, || post(subscriptions::discard)),
-    ("/api/subscription/redeliver", Role::Operator, || post(subscriptions::redeliver)),
+    ("/api/subscription/redeliver", Role::Operator, || post(redelivery::redeliver)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),
     ("/api/traces", Role::Administrator, || get(traces::list)),

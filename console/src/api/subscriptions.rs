@@ -1,4 +1,4 @@
-//! Subscriptions: their state, their event types and failing events, and the retry, discard and redelivery of an event.
+//! Subscriptions: their state, their event types and failing events, and the retry and discard of an event.
 //!
 //! Reads use the subscription's own snapshot, so they never query its database. Only operators see the topics and
 //! the events, whose keys and errors are users' data.
@@ -7,7 +7,7 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use axum::{Extension, Json};
 use pillion_cdc::subscription;
-use pillion_cdc::subscription::{Choice, Queue, Redelivery, Selection, SubscriptionConfig, SubscriptionState};
+use pillion_cdc::subscription::{Queue, Selection, SubscriptionConfig, SubscriptionState};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -32,16 +32,6 @@ pub(super) struct Named {
 pub(super) struct Change {
     name: String,
     seq: Option<i64>,
-}
-
-/// A record that a subscription has passed.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Passed {
-    name: String,
-    topic: String,
-    partition: i32,
-    offset: i64,
 }
 
 /// Handles `/api/subscriptions`.
@@ -94,30 +84,6 @@ pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Cha
         tracing::warn!(subscription = change.name, topic, partition, offset, "discarded an event from the console");
     }
     Ok(Json(json!({ "count": discarded.count })))
-}
-
-/// Handles `POST /api/subscription/redeliver`.
-pub(super) async fn redeliver(
-    State(api): State<Api>,
-    Command(passed): Command<Passed>,
-) -> Result<Json<Value>, ApiError> {
-    let Passed { name, topic, partition, offset } = passed;
-    let config = find(&api, &name)?.config;
-    if api.watched.viewer().denied().hides(Some(&topic)) {
-        return Err(ApiError::denied_topic());
-    }
-    let choice = Choice { topics: vec![topic.clone()], record: Some((partition, offset)), ..Choice::default() };
-    let redelivery =
-        Box::pin(Redelivery::prepare(&config, &choice)).await.map_err(|error| ApiError::upstream(&error))?;
-    let Some(counts) = redelivery.plan.types.first() else {
-        return Err(ApiError::missing("the record has expired, cannot be read, or has not been delivered yet"));
-    };
-    let has_handler = counts.without_handler == 0;
-    let done = Box::pin(redelivery.execute()).await.map_err(|error| ApiError::upstream(&error))?;
-    if done.count > 0 {
-        tracing::warn!(subscription = name, topic, partition, offset, "redelivered an event from the console");
-    }
-    Ok(Json(json!({ "count": done.count, "hasHandler": has_handler, "wasHeld": !done.held_keys.is_empty() })))
 }
 
 /// The subscriptions that the viewer may see.
