@@ -45,38 +45,28 @@ impl ClusterClient {
         }
     }
 
-    /// The client, for reading a topic or its offsets. A client caches and refreshes the metadata of every topic that it
-    /// has read, so it is replaced before those fill a response.
+    /// The client, for reading a topic or its offsets. It knows the partitions that the topic has now.
     ///
     /// # Errors
     /// As [`ClusterClient::get`], or if the topic does not exist.
     pub(super) async fn for_topic(&self, topic: &str) -> Result<Client, ApiError> {
-        let client = self.for_leader().await?;
-        if self.tracked.lock().contains_key(topic) {
-            return Ok(client);
-        }
-        let described = client.admin().describe_topics(&[topic.to_owned()]).await?;
+        let described = self.for_leader().await?.admin().describe_topics(&[topic.to_owned()]).await?;
         self.for_known_topic(topic, described.first().map_or(0, |topic| topic.partitions.len())).await
     }
 
-    /// [`ClusterClient::for_topic`] for a topic that is known to exist.
+    /// [`ClusterClient::for_topic`] for a topic whose number of partitions the same request has just read from the cluster.
     ///
     /// # Errors
     /// As [`ClusterClient::get`].
     pub(super) async fn for_known_topic(&self, topic: &str, partitions: usize) -> Result<Client, ApiError> {
         self.check_leader()?;
-        let mut kept = self.client.lock().await;
-        {
-            let mut tracked = self.tracked.lock();
-            let bytes = TOPIC_BYTES + topic.len() + partitions * PARTITION_BYTES;
-            tracked.remove(topic);
-            if !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > self.tracked_bytes_max {
-                (*kept, *tracked) = (None, HashMap::new());
-            }
-            tracked.insert(topic.to_owned(), bytes);
+        self.track(topic, partitions).await;
+        let client = self.get().await?;
+        // A client notices a new leader from the error of a request, but no error reports an added partition.
+        if client.known_partitions(topic).is_some_and(|cached| cached != partitions) {
+            client.refresh_metadata().await?;
         }
-        drop(kept);
-        self.get().await
+        Ok(client)
     }
 
     /// The client, for a request that only a replica set's leader serves.
@@ -93,15 +83,6 @@ impl ClusterClient {
     pub(super) fn check_leader(&self) -> Result<(), ApiError> {
         let set = self.watched.replica_set().filter(|_| self.watched.is_secured() && self.watched.is_follower());
         set.map_or(Ok(()), |set| Err(ApiError::of_follower(&set.status())))
-    }
-
-    /// Discards the cached metadata of a deleted topic, which may be created again with other partitions.
-    pub(super) async fn forget(&self, topic: &str) {
-        let mut kept = self.client.lock().await;
-        let mut tracked = self.tracked.lock();
-        if tracked.contains_key(topic) {
-            (*kept, *tracked) = (None, HashMap::new());
-        }
     }
 
     /// The client; it is kept, and finds brokers again by itself.
@@ -127,5 +108,19 @@ impl ClusterClient {
         let client = Client::connect(config).await.map_err(|error| ApiError::upstream(&error))?;
         *kept = Some(client.clone());
         Ok(client)
+    }
+
+    /// Accounts for a topic's metadata. A client caches and refreshes the metadata of every topic that it has read, so it
+    /// is replaced before those fill a response.
+    async fn track(&self, topic: &str, partitions: usize) {
+        let mut kept = self.client.lock().await;
+        let mut tracked = self.tracked.lock();
+        let bytes = TOPIC_BYTES + topic.len() + partitions * PARTITION_BYTES;
+        tracked.remove(topic);
+        if !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > self.tracked_bytes_max {
+            *kept = None;
+            tracked.clear();
+        }
+        tracked.insert(topic.to_owned(), bytes);
     }
 }

@@ -81,7 +81,6 @@ pub(super) async fn delete(
     Command(Deletion { name }): Command<Deletion>,
 ) -> Result<Json<Value>, ApiError> {
     let outcomes = admin_for(&api, &name).await?.delete_topics(vec![name.clone()], TIMEOUT).await?;
-    api.cluster.forget(&name).await;
     outcomes.into_iter().try_for_each(|outcome| outcome.result).map_err(rejected)?;
     tracing::info!(topic = name, "deleted a topic from the console");
     Ok(Json(json!({ "name": name })))

@@ -11,6 +11,7 @@ mod flow;
 mod group_types;
 mod login;
 mod metrics;
+mod partitions;
 mod permissions;
 mod records;
 mod replica_set;

@@ -64,6 +64,11 @@ impl Scene {
         Self { console, client, broker, _directory: directory }
     }
 
+    /// The broker's address.
+    pub(crate) fn address(&self) -> String {
+        self.broker.address().to_string()
+    }
+
     pub(crate) async fn get(&self, path: &str) -> Answer {
         get(&self.console, path).await
     }
