@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 
 use crate::api;
 use crate::assets::{self, STYLE_DIGEST};
+use crate::changes::{self, Changes, NamedChange};
 use crate::event_actions::{self, EventActions};
 use crate::hosts::AllowedHosts;
 use crate::login::{self, Login};
@@ -58,6 +59,7 @@ pub(crate) struct Guard {
     allow_writes: bool,
     event_actions: EventActions,
     places: Arc<Semaphore>,
+    changes: Arc<Changes>,
     memory: Arc<Memory>,
     watched: Watched,
     login: Option<Arc<Login>>,
@@ -98,6 +100,7 @@ impl Guard {
             allow_writes,
             event_actions: EventActions::Off,
             places,
+            changes: Changes::new(),
             memory,
             watched,
             login: None,
@@ -208,13 +211,30 @@ impl Guard {
         if is_probe(path) || login::PATHS.contains(&path) {
             return next.run(request).await;
         }
+        let user = view.viewer().user().map(|user| user.id);
+        let change = NamedChange::of(request.headers(), user, path).filter(|_| !method.is_safe());
+        let work = self.clone().run_within_limits(view, request, next);
+        match change {
+            Some(change) => self.changes.run_once(change, work).await,
+            None => work.await,
+        }
+    }
+
+    /// Runs an authorized request within the limits of concurrency and time.
+    async fn run_within_limits(self, view: Watched, request: Request, next: Next) -> Response {
+        let (is_change, uri) = (!request.method().is_safe(), request.uri().clone());
+        let path = uri.path();
         let Ok(_place) = self.places.try_acquire() else {
             return (StatusCode::SERVICE_UNAVAILABLE, "too many concurrent requests; try again\n").into_response();
         };
         let response = tokio::time::timeout(ANSWER_MAX, self.run(request, next)).await;
-        let response =
-            response.unwrap_or_else(|_| (StatusCode::GATEWAY_TIMEOUT, "the request timed out\n").into_response());
-        if let Some(user) = view.viewer().user().filter(|_| !method.is_safe()) {
+        let timed_out = if is_change {
+            "the request timed out, so the change may or may not have been made; check the current state\n"
+        } else {
+            "the request timed out\n"
+        };
+        let response = response.unwrap_or_else(|_| (StatusCode::GATEWAY_TIMEOUT, timed_out).into_response());
+        if let Some(user) = view.viewer().user().filter(|_| is_change) {
             let status = response.status().as_u16();
             tracing::info!(user = user.name, host = %user.host, path, status, "a user requested a change in the console");
         }
@@ -269,6 +289,9 @@ pub(crate) async fn guard(
     headers.insert(CONTENT_SECURITY_POLICY, POLICY.clone());
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    if let Ok(epoch) = HeaderValue::try_from(guard.changes.epoch()) {
+        headers.insert(changes::EPOCH, epoch);
+    }
     headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }

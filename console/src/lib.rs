@@ -18,6 +18,7 @@
 mod api;
 mod assets;
 mod backlog;
+mod changes;
 mod config;
 pub mod documents;
 mod event_actions;
