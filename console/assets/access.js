@@ -1,8 +1,8 @@
 // Users and ACLs, read-only.
 
 import { Table, breakable, h, heading, tag } from "./dom.js";
-import { fetchJson, refresh } from "./server.js";
-import { pager } from "./topics.js";
+import { pagedList } from "./paging.js";
+import { refresh } from "./server.js";
 
 const words = (name) => name.toLowerCase().replaceAll("_", " ");
 
@@ -13,18 +13,14 @@ function resource({ resourceType, resourceName, patternType, host }) {
 
 // One of the two lists. `explain` gives the text for an empty response.
 function list(name, label, search, columns, explain) {
-  let [skip, latest] = [0, 0];
   const table = new Table(columns, { key: JSON.stringify, label });
-  const more = pager((first) => { skip = first; refresh(); });
-  search.addEventListener("input", () => { skip = 0; });
-  async function update() {
-    const mine = ++latest;
-    const seen = await fetchJson(`api/${name}`, { search: search.value, skip });
-    if (mine !== latest) return;
-    table.update(seen[name], search.value ? `Nothing matches “${search.value}”.` : explain(seen));
-    more.update(skip, seen[name].length, seen.total);
-  }
-  return { elements: [h("h2", {}, label), table.element, more.element], update };
+  const { pager, update } = pagedList({
+    path: `api/${name}`,
+    parameters: () => ({ search: search.value.trim() }),
+    items: name,
+    show: (rows, seen, empty) => table.update(rows, empty ?? explain(seen)),
+  });
+  return { elements: [h("h2", {}, label), table.element, pager], update };
 }
 
 export function access() {

@@ -4,14 +4,15 @@ import { access } from "./access.js";
 import { broker } from "./broker.js";
 import { connector, connectors } from "./connectors.js";
 import { topicLetters } from "./deadletters.js";
-import { h, heading, href, leaderLink, setText } from "./dom.js";
+import { h, heading, href, setText } from "./dom.js";
+import { isRetried, showFreshness } from "./freshness.js";
 import { group, groups } from "./groups.js";
 import { login, redeemTicket, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
 import { overview } from "./overview.js";
 import { replicas } from "./replicas.js";
 import { saga, sagas } from "./sagas.js";
-import { Refusal, fetchJson } from "./server.js";
+import { Refusal, Unreachable, fetchJson, probe } from "./server.js";
 import { subscription, subscriptions } from "./subscriptions.js";
 import { timeline } from "./timeline.js";
 import { topicConfiguration, topicConsumers, topicPartitions } from "./topic.js";
@@ -19,8 +20,14 @@ import { topics } from "./topics.js";
 import { traces } from "./traces.js";
 import { trace } from "./waterfall.js";
 
+const PROBE_INTERVAL_MS = 2_000;
+const RETRY_DELAY_MS = 2_000;
+const HIDDEN_INTERVAL_MS = 30_000;
+// An update of a live view that takes longer than this leaves the view stale.
+const SLOW_UPDATE_MS = 5_000;
+
 const main = document.getElementById("view");
-const [ready, lost, keys, lookup] = ["ready", "lost", "keys", "lookup"].map((id) => document.getElementById(id));
+const [ready, keys, lookup] = ["ready", "keys", "lookup"].map((id) => document.getElementById(id));
 
 // What the first answer says of what may be done here.
 export const settings = { allowWrites: false, allowEventActions: false, traceUrl: null, hasTraces: false, user: null };
@@ -54,6 +61,22 @@ function find([name = "", ...rest], query) {
 }
 
 let [view, timer, turn] = [null, null, 0];
+let slowTimer = null;
+// The process and readiness for which `settings` and the navigation were read.
+let describedState = null;
+const freshness = { isReachable: true, isSlow: false, shownAtMs: null, error: null, truncated: null };
+
+function setFreshness(changes) {
+  showFreshness(Object.assign(freshness, changes));
+}
+
+function forgetView() {
+  clearTimeout(timer);
+  clearTimeout(slowTimer);
+  slowTimer = null;
+  turn++;
+  setFreshness({ isSlow: false, shownAtMs: null, error: null, truncated: null });
+}
 
 function decode(part) {
   try { return decodeURIComponent(part); } catch { return part; }
@@ -63,8 +86,7 @@ function decode(part) {
 function requireLogin() {
   if (document.body.classList.contains("anonymous")) return;
   document.body.classList.add("anonymous");
-  clearTimeout(timer);
-  turn++;
+  forgetView();
   const form = login();
   view = null;
   document.title = `${form.title} · pillion`;
@@ -74,17 +96,19 @@ function requireLogin() {
 }
 
 function route() {
-  if (document.body.classList.contains("anonymous")) return;
+  if (document.body.classList.contains("anonymous") || describedState == null) return;
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
   const parts = path === "" ? [] : path.split("/").map(decode);
   const [name, found] = find(parts, new URLSearchParams(query));
   view = found;
-  turn++;
+  forgetView();
   document.title = `${view.title} · pillion`;
   for (const anchor of document.querySelectorAll("nav a")) {
     if (anchor.dataset.view === name) anchor.setAttribute("aria-current", "page");
     else anchor.removeAttribute("aria-current");
   }
+  // The link that was followed disappears, and the keyboard continues in the new view.
+  if (main.contains(document.activeElement)) main.focus({ preventScroll: true });
   main.replaceChildren(view.element);
   if (settings.user && ["overview", "topics", "groups"].includes(name)) main.append(h("p", { class: "soft" }, "Only the topics and groups that the ACLs let you describe are shown."));
   main.dataset.state = "loading";
@@ -100,35 +124,20 @@ addEventListener("pillion:truncated", (event) => { truncated = event.detail; });
 async function tick() {
   if (!view) return;
   clearTimeout(timer);
-  const [mine, current] = [turn, view];
+  const [mine, current] = [++turn, view];
   truncated = null;
-  try {
-    await Promise.all([current.update(), look()]);
-    lost.hidden = true;
-    if (truncated) refuse(current.element, truncated);
-    else current.element.querySelector(":scope > .refusal")?.remove();
-  } catch (error) {
-    if (mine !== turn || error.name === "AbortError") return;
-    if (error instanceof Refusal) refuse(current.element, error.message, error.leaderHost);
-    else if (error instanceof TypeError) {
-      lost.hidden = false;
-      ready.dataset.state = "";
-      setText(ready, "Not responding");
-    }
-    else { console.error(error); refuse(current.element, `This view failed: ${error.message}`); }
-  }
+  if (current.every) slowTimer ??= setTimeout(() => setFreshness({ isSlow: true }), SLOW_UPDATE_MS);
+  // A view cancels a request only to send a newer one.
+  const error = await current.update().then(() => null, (reason) => (reason.name === "AbortError" ? null : reason));
+  // A later update has replaced this one, and reports its own result.
   if (mine !== turn) return;
+  clearTimeout(slowTimer);
+  slowTimer = null;
+  if (error && !(error instanceof Refusal || error instanceof Unreachable)) console.error(error);
+  setFreshness(error ? { isSlow: false, error } : { isSlow: false, error, truncated, shownAtMs: Date.now() });
   main.dataset.state = "shown";
-  clearTimeout(timer);
-  if (current.every) timer = setTimeout(tick, document.hidden ? 30_000 : current.every);
-}
-
-function refuse(element, reason, leaderHost = null) {
-  let notice = element.querySelector(":scope > .refusal");
-  if (!notice) element.prepend(notice = h("p", { class: "notice bad refusal" }));
-  if (!leaderHost) return setText(notice, reason);
-  const anchor = leaderLink(leaderHost);
-  if (notice.querySelector("a")?.href !== anchor.href) notice.replaceChildren(`${reason}: `, anchor);
+  const delay = isRetried(error) ? RETRY_DELAY_MS : current.every;
+  if (delay) timer = setTimeout(tick, document.hidden ? HIDDEN_INTERVAL_MS : delay);
 }
 
 // Lists only the views that have content and that the user may open.
@@ -141,15 +150,41 @@ function showNavigation(seen) {
   for (const [name, isListed] of Object.entries(listed)) document.querySelector(`nav a[data-view=${name}]`).hidden = !isListed;
 }
 
-async function look() {
-  const response = await fetch("readyz");
-  const { ready: isReady, reasons } = await response.json();
-  // A process that has just started or restarted may have other parts.
-  if (isReady && ["no", ""].includes(ready.dataset.state)) fetchJson("api/overview").then(showNavigation, () => {});
-  const [state, label] = response.headers.get("x-pillion-problems") === "critical" ? ["critical", "Critical problem"] : ["yes", "Ready"];
-  ready.dataset.state = isReady ? state : "no";
-  setText(ready, isReady ? label : `Not ready: ${reasons[0].part}`);
-  ready.title = isReady ? "" : reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
+// Reads what the user may do, and shows the view again if that has changed.
+async function describe(state) {
+  const seen = await fetchJson("api/overview");
+  // A proxy that adds no header hides itself from the server, which still refuses this page's origin.
+  const isProxied = !seen.user && !seen.settings.allowWrites && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
+  const before = JSON.stringify(settings);
+  Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions && !isProxied, hasTraces: seen.hasTraces, user: seen.user });
+  showNavigation(seen);
+  if (seen.user && describedState == null) showUser(seen.user);
+  describedState = state;
+  if (!view || (JSON.stringify(settings) !== before && !main.querySelector("dialog"))) route();
+}
+
+function showReadiness({ isReady, isCritical, reasons }) {
+  ready.dataset.state = !isReady ? "no" : isCritical ? "critical" : "yes";
+  setText(ready, !isReady ? `Not ready: ${reasons[0]?.part ?? "unknown"}` : isCritical ? "Critical problem" : "Ready");
+  ready.title = reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
+}
+
+// Runs beside the view's updates, so a stuck process is noticed on every page, also during a long search.
+async function watchServer() {
+  const health = await probe().catch(() => null);
+  setFreshness({ isReachable: health != null });
+  if (health) {
+    showReadiness(health);
+    // A process that has started or restarted may have other parts and settings.
+    const state = `${health.process} ${health.isReady}`;
+    if (state !== describedState && !document.body.classList.contains("anonymous")) {
+      await describe(state).catch((error) => { if (!view && error.status !== 401) setFreshness({ error }); });
+    }
+  } else {
+    ready.dataset.state = "";
+    setText(ready, "Not responding");
+  }
+  setTimeout(watchServer, PROBE_INTERVAL_MS);
 }
 
 const places = { o: "#/", t: "#/topics", g: "#/groups", c: "#/connectors", r: "#/traces", s: "#/sagas", b: "#/broker" };
@@ -184,7 +219,12 @@ addEventListener("hashchange", route);
 addEventListener("pillion:refresh", tick);
 addEventListener("pillion:unauthorized", requireLogin);
 addEventListener("keydown", press);
-document.addEventListener("visibilitychange", () => { if (!document.hidden) tick(); });
+document.addEventListener("visibilitychange", () => { if (!document.hidden && (view?.every || freshness.error)) tick(); });
+// The link's fragment is not a route.
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  main.focus();
+});
 document.getElementById("help").addEventListener("click", () => keys.showModal());
 
 // The trace receiver redirects /traces/ID#SPAN to ?trace=ID#SPAN.
@@ -197,10 +237,4 @@ if (redirected) {
 // A link that is pasted into an open tab changes only the fragment.
 addEventListener("hashchange", () => location.hash.startsWith("#ticket=") && location.reload());
 
-redeemTicket().then(() => fetchJson("api/overview")).then((seen) => {
-  // A proxy that adds no header hides itself from the server, which still refuses this page's origin.
-  const isProxied = !seen.user && !seen.settings.allowWrites && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
-  Object.assign(settings, seen.settings, { allowEventActions: seen.allowEventActions && !isProxied, hasTraces: seen.hasTraces, user: seen.user });
-  showNavigation(seen);
-  if (seen.user) showUser(seen.user);
-}, () => {}).finally(route);
+redeemTicket().then(watchServer);

@@ -31,4 +31,7 @@ export function withCode(message) {
 
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
+// The server's messages are written for a terminal, without a capital letter or a full stop. A leading name keeps its case.
+export const sentence = (text) => (/^(?!pillion\b)[a-z]+ /.test(text) ? capitalized(text) : text) + (/[\p{L}\d)]$/u.test(text) ? "." : "");
+
 export const notices = (messages) => messages.map((text) => h("p", { class: "notice bad" }, withCode(capitalized(text))));

@@ -1,6 +1,8 @@
 // Modal forms for the changes that the settings permit.
 
-import { h, setText } from "./dom.js";
+import { sentence, withCode } from "./command.js";
+import { h, setChildren, setText } from "./dom.js";
+import { change, refresh } from "./server.js";
 
 export const field = (label, input) => h("label", {}, label, input);
 
@@ -10,31 +12,54 @@ export const readOnly = (reason = "Set ui.allow.writes=true to make changes here
 
 export const NO_EVENT_ACTIONS = "This needs ui.allow.event.actions=true, and a login if other machines can reach the console";
 
-// Opens a form. It closes when `submit` resolves, unless that returns a message to show. An error is shown in the form.
+// Opens a form. `submit(send)` makes its change with `send(path, body)`, which takes effect once. If it returns a message,
+// the form stays open to show it, and cannot be submitted again until a field is edited. An error is shown in the form.
 export function openForm({ title, content, action, isDangerous, submit }) {
   const status = h("p", { role: "status" });
   const confirm = h("button", { class: isDangerous ? "main danger" : "main" }, action);
   const cancel = button("Cancel", () => dialog.close());
   const form = h("form", { class: "fields" }, content, status, h("div", { class: "actions" }, cancel, confirm));
   const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() }, h("h2", {}, title), form);
-  const report = (text, kind) => {
-    setText(status, text);
+  let isSending = false;
+
+  function report(text, kind) {
+    setChildren(status, withCode(sentence(text)));
     status.className = kind;
-  };
-  form.addEventListener("submit", async (event) => {
-    event.preventDefault();
-    confirm.disabled = true;
+  }
+
+  // The dialog stays open while a change is in progress, because its result could not be shown otherwise.
+  function setSending(value) {
+    isSending = value;
+    confirm.disabled = value;
+    cancel.disabled = value;
+    dialog.setAttribute("closedby", value ? "none" : "closerequest");
+  }
+
+  async function send() {
+    const focused = document.activeElement;
+    setSending(true);
+    report("Sending…", "soft");
     try {
-      const message = await submit();
-      if (message) {
-        report(message, "good");
-        setText(cancel, "Close");
-      } else dialog.close();
+      const message = await submit(change);
+      setSending(false);
+      if (!message) return dialog.close();
+      report(message, "good");
+      confirm.disabled = true;
     } catch (error) {
+      setSending(false);
       report(error.message, "bad");
+      // A conflict means that the page no longer shows the current state.
+      if (error.status === 409) refresh();
     }
-    confirm.disabled = false;
+    setText(cancel, "Close");
+    (form.contains(focused) && !focused.disabled ? focused : cancel).focus();
+  }
+
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    if (!confirm.disabled) send();
   });
+  form.addEventListener("input", () => { confirm.disabled = isSending; });
   document.querySelector("main").append(dialog);
   dialog.showModal();
   return { form, report };

@@ -6,11 +6,10 @@ import { button, readOnly } from "./dialog.js";
 import { Table, Tiles, h, heading, href, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several, subscriptionOfGroup } from "./format.js";
 import { openResetForm } from "./offsets.js";
+import { pagedList } from "./paging.js";
 import { fetchJson, refresh } from "./server.js";
 import { shareGroup } from "./sharegroup.js";
-import { pager } from "./topics.js";
 
-const PAGE = 100;
 const kinds = { Stable: "good", Empty: "", Dead: "bad" };
 
 // A subscription's group never has members.
@@ -29,8 +28,6 @@ function nextRecord({ topic, partition, committed, startOffset, start, lag }) {
 }
 
 export function groups(query, settings) {
-  let [skip, asked] = [0, 0];
-  const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Search groups", "aria-label": "Search groups", autocomplete: "off" });
   const total = h("span", { class: "soft" });
   const table = new Table([
     { title: "Group", node: (group) => nameLink("group", group.name) },
@@ -40,25 +37,21 @@ export function groups(query, settings) {
     { title: "Topics", class: "number optional", text: (group) => count(group.topics) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups", empty: "" });
-  const more = pager((first) => { skip = first; refresh(); });
-  const internal = h("input", { type: "checkbox", onchange: () => { skip = 0; refresh(); } });
+  const internal = h("input", { type: "checkbox", onchange: refresh });
+  const list = pagedList({ path: "api/groups", parameters: () => ({ hideInternal: !internal.checked }), items: "groups", show, search: "Search groups" });
+  const { search } = list;
+  search.value = query.get("search") ?? "";
   const bar = h("div", { class: "bar" }, search, h("label", { class: "check" }, internal, "Show the internal groups of subscriptions"), total);
   search.addEventListener("input", () => {
-    skip = 0;
     history.replaceState(null, "", search.value ? `#/groups?search=${encodeURIComponent(search.value)}` : "#/groups");
-    refresh();
   });
 
-  async function update() {
-    const mine = ++asked;
-    const seen = await fetchJson("api/groups", { search: search.value, hideInternal: !internal.checked, skip, limit: PAGE });
-    if (mine !== asked) return;
-    const none = search.value ? `No group matches “${search.value}”.` : settings.user ? "There is no group that you may describe." : ["There are no consumer groups yet. A group is created when a Kafka consumer joins it. See ", h("code", {}, "pillion consume --help")];
-    table.update(seen.groups, none);
-    setText(total, several(seen.total, "group"));
-    more.update(skip, seen.groups.length, seen.total);
+  function show(rows, page, empty) {
+    const none = settings.user ? "There is no group that you may describe." : ["There are no consumer groups yet. A group is created when a Kafka consumer joins it. See ", h("code", {}, "pillion consume --help")];
+    table.update(rows, empty ?? none);
+    setText(total, several(page.total, "group"));
   }
-  return { title: "Groups", element: h("div", {}, heading("Consumer groups"), bar, table.element, more.element), update, every: 3_000 };
+  return { title: "Groups", element: h("div", {}, heading("Consumer groups"), bar, table.element, list.pager), update: list.update, every: 3_000 };
 }
 
 // The columns depend on the group's type: a share group has start offsets, and several consumers per partition.

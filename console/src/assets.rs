@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 37] = [
+static ASSETS: &[Asset] = &[
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
@@ -65,11 +65,13 @@ static ASSETS: [Asset; 37] = [
     script!("flow.js"),
     script!("flowgraph.js"),
     script!("format.js"),
+    script!("freshness.js"),
     script!("groups.js"),
     script!("login.js"),
     script!("messages.js"),
     script!("offsets.js"),
     script!("overview.js"),
+    script!("paging.js"),
     script!("payload.js"),
     script!("problems.js"),
     script!("produce.js"),

@@ -2,12 +2,14 @@
 
 import asyncio
 import base64
+import contextlib
 import itertools
 import json
 import pathlib
 import shutil
 import subprocess
 import tempfile
+import urllib.parse
 
 import websockets
 
@@ -25,6 +27,10 @@ WATCH = """
 
 class Chromium:
     """One browser with one page."""
+
+    def __init__(self, scripts=None):
+        self.scripts = scripts
+        self.lost_responses = []
 
     async def __aenter__(self):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="pillion-browser-"))
@@ -46,6 +52,7 @@ class Chromium:
             await self.send(f"{domain}.enable")
         await self.send("Page.addScriptToEvaluateOnNewDocument", source=WATCH)
         await self.size(1280, 860)
+        await self.intercept()
         return self
 
     async def __aexit__(self, *_):
@@ -74,6 +81,33 @@ class Chromium:
                     asyncio.create_task(self.send("Page.handleJavaScriptDialog", accept=True))
                 case "Network.requestWillBeSent":
                     self.requests.append(parameters["request"]["url"])
+                case "Fetch.requestPaused":
+                    asyncio.create_task(self.resume(parameters))
+
+    async def lose_response(self, path, method="POST"):
+        """Drops the connection of the next such request, after the server has responded."""
+        self.lost_responses.append((method, path))
+        await self.intercept()
+
+    async def intercept(self):
+        patterns = [{"urlPattern": f"*{path}*", "requestStage": "Response"} for _, path in self.lost_responses]
+        patterns += [{"urlPattern": "*.js"}] if self.scripts else []
+        await (self.send("Fetch.enable", patterns=patterns) if patterns else self.send("Fetch.disable"))
+
+    async def resume(self, paused):
+        request = (paused["request"]["method"], urllib.parse.urlsplit(paused["request"]["url"]).path)
+        if request in self.lost_responses:
+            self.lost_responses.remove(request)
+            command = self.send("Fetch.failRequest", requestId=paused["requestId"], errorReason="ConnectionReset")
+        elif request[1].endswith(".js"):
+            body = base64.b64encode((self.scripts / request[1][1:]).read_bytes()).decode()
+            headers = [{"name": "content-type", "value": "text/javascript"}]
+            command = self.send("Fetch.fulfillRequest", requestId=paused["requestId"], responseCode=200, responseHeaders=headers, body=body)
+        else:
+            command = self.send("Fetch.continueRequest", requestId=paused["requestId"])
+        # The page may have cancelled the request.
+        with contextlib.suppress(AssertionError):
+            await command
 
     async def send(self, method, **parameters):
         number = next(self.numbers)
@@ -118,9 +152,10 @@ class Chromium:
         await self.send("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
     async def press(self, key):
-        text = {"text": key} if len(key) == 1 else {}
+        text = {"text": key} if len(key) == 1 else {"text": "\r"} if key == "Enter" else {}
+        code = {"Tab": 9, "Enter": 13, "Escape": 27}.get(key, 0)
         for kind in ["keyDown", "keyUp"]:
-            await self.send("Input.dispatchKeyEvent", type=kind, key=key, **(text if kind == "keyDown" else {}))
+            await self.send("Input.dispatchKeyEvent", type=kind, key=key, windowsVirtualKeyCode=code, **(text if kind == "keyDown" else {}))
 
     async def picture(self, path):
         shot = await self.send("Page.captureScreenshot", format="png", captureBeyondViewport=False)

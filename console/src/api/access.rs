@@ -7,7 +7,7 @@ use pillion_client::{Acl, AclFilter, AclPatternType, AclResource, ErrorCode};
 use serde_json::{Value, json};
 
 use super::error::ApiError;
-use super::rows::{Rows, respond};
+use super::rows::Rows;
 use super::{Api, Page};
 use crate::memory::Reservation;
 
@@ -23,7 +23,7 @@ pub(super) async fn users(
         let mechanisms: Vec<_> = user.credentials.iter().map(|(mechanism, _)| mechanism.name()).collect();
         json!({ "name": user.name, "mechanisms": mechanisms })
     });
-    Ok(respond(json!({ "total": total, "skip": page.skip }), [("users", Rows::new(memory.bytes() / 8).filled(users))]))
+    Ok(page.respond(json!({}), total, "users", Rows::new(memory.bytes() / 8).filled(users)))
 }
 
 /// Handles `/api/acls`. A row has all operations that share a principal, resource, permission and host.
@@ -42,8 +42,7 @@ pub(super) async fn acls(
     all.sort_unstable_by(|one, other| (row_key(one), one.operation).cmp(&(row_key(other), other.operation)));
     let rows = || all.chunk_by(|one, other| row_key(one) == row_key(other));
     let shown = Rows::new(memory.bytes() / 8).filled(rows().skip(page.skip).take(page.limit()).map(row));
-    let members = json!({ "hasAuthorizer": has_authorizer, "total": rows().count(), "skip": page.skip });
-    Ok(respond(members, [("acls", shown)]))
+    Ok(page.respond(json!({ "hasAuthorizer": has_authorizer }), rows().count(), "acls", shown))
 }
 
 fn row_key(acl: &Acl) -> impl Ord {

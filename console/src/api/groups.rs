@@ -43,10 +43,13 @@ pub(super) async fn list(
     Query(Shown { hide_internal }): Query<Shown>,
 ) -> Result<Response, ApiError> {
     let is_shown = move |name: &str| !(hide_internal && name.starts_with(SUBSCRIPTION_PREFIX));
-    let (skip, rows) = (page.skip, Rows::new(memory.bytes() / 3));
+    let rows = Rows::new(memory.bytes() / 3);
     // A follower runs no coordinators.
     let (total, rows) = match api.watched.broker().filter(|_| !api.watched.is_follower()) {
-        Some(broker) => memory.run_blocking(move || own_page(&broker, &page, is_shown, rows)).await??,
+        Some(broker) => {
+            let page = page.clone();
+            memory.run_blocking(move || own_page(&broker, &page, is_shown, rows)).await??
+        }
         None => {
             let mut all = api.cluster.for_leader().await?.admin().list_groups().await?;
             all.retain(|group| is_shown(&group.group_id));
@@ -66,7 +69,7 @@ pub(super) async fn list(
             (total, rows.filled(groups))
         }
     };
-    Ok(respond(json!({ "total": total, "skip": skip }), [("groups", rows)]))
+    Ok(page.respond(json!({}), total, "groups", rows))
 }
 
 /// A page of the groups of the broker in this process, and the number of matches.

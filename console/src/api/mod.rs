@@ -44,9 +44,11 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, Request};
 use axum::handler::Handler;
 use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::{MethodRouter, any, get, post};
 use axum::{Extension, Json, Router};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::config::ConsoleConfig;
 use crate::history::History;
@@ -56,6 +58,7 @@ use crate::watched::Watched;
 pub(crate) use clients::Clients;
 use cluster::ClusterClient;
 use error::ApiError;
+use rows::Rows;
 
 /// The largest request body.
 const BODY_BYTES_MAX: usize = 2 << 20;
@@ -176,8 +179,8 @@ struct Page {
     /// Only names that hold this, whatever their case.
     #[serde(default)]
     search: String,
-    /// How many to leave out.
-    #[serde(default)]
+    /// The number of matches on earlier pages, which the previous response returned as `resume`.
+    #[serde(default, rename = "resume")]
     skip: usize,
     /// How many to show.
     limit: Option<usize>,
@@ -194,6 +197,15 @@ impl Page {
         let is_wanted = self.filter();
         let matches: Vec<T> = all.into_iter().filter(|one| is_wanted(name(one))).collect();
         (matches.len(), matches.into_iter().skip(self.skip).take(self.limit()).collect())
+    }
+
+    /// The response for a page of `total` matches. `members` is an object with its other members. A page that was cut
+    /// to fit into memory is complete, because the next one continues after its last row.
+    fn respond(&self, mut members: Value, total: usize, name: &str, rows: Rows) -> Response {
+        let end = self.skip.saturating_add(rows.len());
+        members["total"] = total.into();
+        members["resume"] = (end < total).then(|| end.to_string()).into();
+        rows::respond(members, [(name, rows.into_page())])
     }
 
     fn filter(&self) -> impl Fn(&str) -> bool + use<> {

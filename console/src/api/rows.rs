@@ -50,6 +50,11 @@ impl Rows {
         if is_truncated { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
+    /// Marks the rows as one page of a list, which the next page continues. They are not reported as truncated.
+    pub(super) fn into_page(self) -> Self {
+        Self { is_truncated: false, ..self }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.count
     }

@@ -51,9 +51,12 @@ pub(super) async fn list(
     Query(Shown { hide_internal }): Query<Shown>,
 ) -> Result<Response, ApiError> {
     let is_shown = move |name: &str| !(hide_internal && is_internal(name));
-    let (skip, mut rows) = (page.skip, Rows::new(memory.bytes() / 3));
+    let mut rows = Rows::new(memory.bytes() / 3);
     let (total, rows) = match api.watched.broker() {
-        Some(broker) => memory.run_blocking(move || own_page(&broker, &page, is_shown, rows)).await??,
+        Some(broker) => {
+            let page = page.clone();
+            memory.run_blocking(move || own_page(&broker, &page, is_shown, rows)).await??
+        }
         None => {
             let mut all = api.cluster.get().await?.admin().list_topics().await?;
             all.retain(|topic| is_shown(&topic.name));
@@ -67,7 +70,7 @@ pub(super) async fn list(
             (total, rows)
         }
     };
-    Ok(respond(json!({ "total": total, "skip": skip }), [("topics", rows)]))
+    Ok(page.respond(json!({}), total, "topics", rows))
 }
 
 /// A page of the topics of the broker in this process, and the number of matches.

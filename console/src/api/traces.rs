@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::error::ApiError;
-use super::rows::{Rows, json_response, respond};
+use super::rows::{Rows, json_response};
 use super::{Api, Page};
 use crate::memory::Reservation;
 use crate::traces::TraceStore;
@@ -55,11 +55,9 @@ pub(super) async fn list(
             "advice": advice,
             "stored": listing.stored,
             "services": listing.services,
-            "total": listing.traces.len(),
-            "skip": page.skip,
         });
         let shown = listing.traces.iter().skip(page.skip).take(page.limit());
-        respond(members, [("traces", rows.filled(shown.map(|summary| json!(summary))))])
+        page.respond(members, listing.traces.len(), "traces", rows.filled(shown.map(|summary| json!(summary))))
     };
     Ok(memory.run_blocking(search).await?)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::*;
 
 /// What the page may weigh, all together.
-const BYTES_MAX: usize = 215_000;
+const BYTES_MAX: usize = 280_000;
 
 #[test]
 fn the_page_is_light() {
@@ -20,7 +20,7 @@ fn every_file_is_served_and_every_script_imports_what_is_served() {
     let served: BTreeSet<String> = ASSETS.iter().map(|asset| asset.path.to_owned()).collect();
     let files: BTreeSet<String> = files.filter(|file| file != "/index.html" && file != "/style.css").collect();
     assert_eq!(files, served);
-    for asset in &ASSETS {
+    for asset in ASSETS {
         for line in asset.content.lines().filter(|line| line.starts_with("import ")) {
             let from = line.split("from \"./").nth(1).unwrap().trim_end_matches("\";");
             assert!(served.contains(&format!("/{from}")), "{} imports {from}", asset.path);

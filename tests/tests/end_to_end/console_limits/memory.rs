@@ -192,10 +192,10 @@ async fn lists_and_metrics_are_bounded_by_size_and_say_what_they_omit() -> Resul
     }
     let first = broker.json("/api/groups").await?;
     let shown = first["groups"].as_array().map_or(0, Vec::len);
-    ensure!(first["total"] == 30 && (15..30).contains(&shown) && first["truncated"].is_string(), "{shown}");
-    let rest = broker.json(&format!("/api/groups?skip={shown}")).await?;
-    assert_eq!((rest["groups"].as_array().map(Vec::len), &rest["truncated"]), (Some(30 - shown), &Value::Null));
-    let page = broker.json("/api/topics?search=T&skip=598&limit=2").await?;
+    ensure!(first["total"] == 30 && (15..30).contains(&shown) && first["resume"] == shown.to_string(), "{shown}");
+    let rest = broker.json(&format!("/api/groups?resume={shown}")).await?;
+    assert_eq!((rest["groups"].as_array().map(Vec::len), &rest["resume"]), (Some(30 - shown), &Value::Null));
+    let page = broker.json("/api/topics?search=T&resume=598&limit=2").await?;
     assert_eq!((&page["total"], &page["topics"][1]["name"]), (&json!(601), &json!(topics[599])));
     let (_, metrics) = broker.get("/metrics").await?;
     ensure!(metrics.len() < 1_300_000 && metrics.contains("\npillion_broker_groups 30\n"), "{}", metrics.len());
