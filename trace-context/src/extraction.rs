@@ -1,9 +1,12 @@
 //! A trace context as it travels with a message: record headers, HTTP headers or the keys of a Properties text.
 //!
-//! Reading: the last header of a name wins, names match in any case. A valid `traceparent` comes first, then B3. A bad
+//! Reading: names match in any case. Several `tracestate` or `baggage` headers form one list, as both specifications
+//! require, and of any other name the last header wins. A valid `traceparent` comes first, then B3. A bad
 //! `tracestate` or `baggage` is left out and never spoils the `traceparent`; without a valid `traceparent` a
 //! `tracestate` means nothing and is not looked at. Baggage is independent of the trace:
 //! [`Propagators::extract_baggage`](crate::Propagators::extract_baggage) reads it where there is none.
+
+use std::borrow::Cow;
 
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, TraceContextExt};
@@ -59,12 +62,38 @@ impl Extraction {
     }
 }
 
-/// The last value of each name we know; empty where there was none.
+/// A comma-separated list that may be split over several headers.
+#[derive(Default)]
+pub(crate) struct ListHeader<'a>(Cow<'a, [u8]>);
+
+impl<'a> ListHeader<'a> {
+    /// No valid `tracestate` or `baggage` is longer.
+    const BYTES_MAX: usize = 32 * 1024;
+
+    /// Appends the members of one header.
+    pub(crate) fn add(&mut self, value: Option<&'a [u8]>) {
+        let Some(value) = value.filter(|value| !value.trim_ascii().is_empty()) else { return };
+        if self.0.is_empty() {
+            self.0 = value.into();
+        } else if self.0.len() <= Self::BYTES_MAX {
+            // A list that is cut here is still too long to be accepted.
+            let joined = self.0.to_mut();
+            joined.push(b',');
+            joined.extend_from_slice(&value[..value.len().min(Self::BYTES_MAX)]);
+        }
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// The value of each known name; empty where there was none.
 #[derive(Default)]
 struct Fields<'a> {
     traceparent: &'a [u8],
-    tracestate: &'a [u8],
-    baggage: &'a [u8],
+    tracestate: ListHeader<'a>,
+    baggage: ListHeader<'a>,
     b3: B3Fields<'a>,
 }
 
@@ -72,8 +101,6 @@ impl<'a> Fields<'a> {
     fn slot(&mut self, name: &str) -> Option<&mut &'a [u8]> {
         let slots = [
             (TRACEPARENT, &mut self.traceparent),
-            (TRACESTATE, &mut self.tracestate),
-            (BAGGAGE, &mut self.baggage),
             (B3_SINGLE, &mut self.b3.single),
             (B3_TRACE_ID, &mut self.b3.trace_id),
             (B3_SPAN_ID, &mut self.b3.span_id),
@@ -85,25 +112,31 @@ impl<'a> Fields<'a> {
 }
 
 impl TraceContext {
-    /// Reads the context from headers in the order in which they were sent. A header without a value counts as the
-    /// last of its name and says nothing.
+    /// Reads the context from headers in the order in which they were sent. A header without a value adds
+    /// nothing to a list, and otherwise counts as the last of its name.
     pub fn extract<'a>(headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>) -> Extraction {
         let mut fields = Fields::default();
         for (name, value) in headers {
-            if let Some(slot) = fields.slot(name) {
+            if name.eq_ignore_ascii_case(TRACESTATE) {
+                fields.tracestate.add(value);
+            } else if name.eq_ignore_ascii_case(BAGGAGE) {
+                fields.baggage.add(value);
+            } else if let Some(slot) = fields.slot(name) {
                 *slot = value.unwrap_or_default();
             }
         }
         let mut extraction = match TraceParent::parse(fields.traceparent) {
             Ok(traceparent) => Extraction::Found(Self {
                 traceparent,
-                tracestate: std::str::from_utf8(fields.tracestate).ok().and_then(|text| TraceState::parse(text).ok()),
+                tracestate: std::str::from_utf8(fields.tracestate.as_bytes())
+                    .ok()
+                    .and_then(|text| TraceState::parse(text).ok()),
                 baggage: None,
             }),
             Err(_) => b3::extract(&fields.b3),
         };
         if let Extraction::Found(TraceContext { baggage, .. }) | Extraction::Denied { baggage } = &mut extraction {
-            *baggage = valid_baggage(fields.baggage);
+            *baggage = valid_baggage(fields.baggage.as_bytes());
         }
         extraction
     }

@@ -6,7 +6,7 @@
 
 use std::sync::OnceLock;
 
-use crate::extraction::{BAGGAGE, Extraction, TRACEPARENT, TRACESTATE, TraceContext, valid_baggage};
+use crate::extraction::{BAGGAGE, Extraction, ListHeader, TRACEPARENT, TRACESTATE, TraceContext, valid_baggage};
 
 /// The process's, once telemetry is set up.
 static IN_FORCE: OnceLock<Propagators> = OnceLock::new();
@@ -73,8 +73,11 @@ impl Propagators {
 
     /// The valid `baggage` among the headers, with or without a trace; `None` if baggage is not propagated.
     pub fn extract_baggage<'a>(self, headers: impl IntoIterator<Item = (&'a str, Option<&'a [u8]>)>) -> Option<String> {
-        let (_, value) = headers.into_iter().filter(|(name, _)| name.eq_ignore_ascii_case(BAGGAGE)).last()?;
-        valid_baggage(value.filter(|_| self.baggage)?)
+        let mut baggage = ListHeader::default();
+        for (_, value) in headers.into_iter().filter(|(name, _)| self.baggage && name.eq_ignore_ascii_case(BAGGAGE)) {
+            baggage.add(value);
+        }
+        valid_baggage(baggage.as_bytes())
     }
 
     /// [`TraceContext::inject`] in the formats chosen.

@@ -84,8 +84,12 @@ pub fn format_baggage(baggage: &str) -> String {
     text
 }
 
+/// A repeated key replaces its earlier value, whereas repeated headers of a list would be joined.
 fn as_headers(entries: &[(String, String)]) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
-    entries.iter().map(|(key, value)| (key.as_str(), Some(value.trim_end().as_bytes())))
+    let last = [TRACESTATE, BAGGAGE].map(|name| entries.iter().rfind(|(key, _)| key.eq_ignore_ascii_case(name)));
+    let is_list = |key: &str| key.eq_ignore_ascii_case(TRACESTATE) || key.eq_ignore_ascii_case(BAGGAGE);
+    let others = entries.iter().filter(move |(key, _)| !is_list(key));
+    others.chain(last.into_iter().flatten()).map(|(key, value)| (key.as_str(), Some(value.trim_end().as_bytes())))
 }
 
 /// Escapes a value: what ends a line or a word, and everything that is not printable ASCII, as Java's `store` does.

@@ -29,6 +29,19 @@ fn last_header_of_a_name_wins() {
 }
 
 #[test]
+fn the_headers_of_a_list_are_joined_in_their_order() {
+    for name in ["tracestate", "baggage"] {
+        let list = |values: &[Option<&str>]| {
+            let headers = values.iter().map(|value| (name, *value)).chain([("traceparent", Some(PARENT))]);
+            let context = read(&Vec::from_iter(headers)).unwrap();
+            context.baggage.or(context.tracestate.map(|state| state.as_str().to_owned()))
+        };
+        assert_eq!(list(&[Some("a=1,b=2"), None, Some("c=3"), Some(" ")]).unwrap(), "a=1,b=2,c=3", "{name}");
+        assert_eq!(list(&[Some("a=1"); 10_000]), None, "{name}: the limit applies to the whole list");
+    }
+}
+
+#[test]
 fn names_match_in_any_case() {
     let context =
         read(&[("TraceParent", Some(PARENT)), ("TRACESTATE", Some("a=1")), ("Baggage", Some("b=2"))]).unwrap();

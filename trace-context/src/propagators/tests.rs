@@ -69,7 +69,7 @@ fn names_that_are_not_known_are_told_and_alone_change_nothing() {
 #[test]
 fn baggage_is_read_without_a_trace_where_it_is_propagated() {
     let headers = |last: &'static str| [("baggage", Some(&b"a=0"[..])), ("Baggage", Some(last.as_bytes()))];
-    assert_eq!(Propagators::DEFAULT.extract_baggage(headers("a=1")).as_deref(), Some("a=1"));
+    assert_eq!(Propagators::DEFAULT.extract_baggage(headers("b=1")).as_deref(), Some("a=0,b=1"));
     assert_eq!(Propagators::DEFAULT.extract_baggage(headers("a=1\r\nb: 2")), None);
     assert_eq!(Propagators::named(["tracecontext"]).0.extract_baggage(headers("a=1")), None);
 }

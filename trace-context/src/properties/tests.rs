@@ -98,6 +98,7 @@ fn last_of_a_repeated_key_counts() {
     let other = PARENT.replace("4bf9", "aaaa");
     let context = TracingSpanContext::parse(&format!("traceparent={other}\ntraceparent={PARENT}")).unwrap();
     assert_eq!(context.traceparent.to_string(), PARENT);
+    assert_eq!(TracingSpanContext::baggage("baggage=a=1\nbaggage=b=2").unwrap(), "b=2");
 }
 
 #[test]
