@@ -92,9 +92,15 @@ fn translate(mut given: Properties, Context { roles, providers }: &mut Context) 
     listeners::replace_host_and_port(&mut given);
     roles.take_from(&mut given);
     let (mut ignored, mut replicated) = (Vec::new(), Vec::new());
+    // Confluent's brokers have a schema registry too. In pillion, only a connector that captures tables has one.
+    let has_capture = given.keys().any(|key| key.rsplit('.').next() == Some(keys::CAPTURE));
     for (key, mut property) in given {
-        let handling =
-            if roles.is_for_controller(&key) { Handling::Ignored } else { known::handling(&key, &property.value) };
+        let is_for_registry = !has_capture && key.starts_with("schema.registry.");
+        let handling = if roles.is_for_controller(&key) || is_for_registry {
+            Handling::Ignored
+        } else {
+            known::handling(&key, &property.value)
+        };
         match handling {
             Handling::Setting => {
                 if key == LISTENERS || key == ADVERTISED_LISTENERS {

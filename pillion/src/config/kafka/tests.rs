@@ -76,6 +76,14 @@ fn older_keys_are_translated() {
 }
 
 #[test]
+fn a_brokers_schema_registry_does_not_reach_a_connector() {
+    let of_broker = translated("schema.registry.url=http://registry\n");
+    assert!(of_broker.settings.is_empty() && of_broker.warnings.concat().contains("schema.registry.url"));
+    let of_connector = translated("capture=tables\nschema.registry.url=http://registry\n");
+    assert!(of_connector.settings.contains_key("schema.registry.url"));
+}
+
+#[test]
 fn a_protection_that_pillion_cannot_enforce_is_refused_with_the_reason() {
     for (line, word) in [
         ("ssl.ca.location=/k", "no such TLS"),
