@@ -67,6 +67,7 @@ pub struct Snapshot {
     /// Bytes of log that the server keeps for the slot, as of a few seconds ago.
     pub retained_bytes: u64,
     /// Rows published: committed, where delivery is exactly once. Rows repeated after a restart count again.
+    /// Dead letters and skipped rows do not count.
     pub rows_published: u64,
     /// Postgres transactions that held them.
     pub transactions: u64,
@@ -92,6 +93,11 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// The rows that the connector has moved past, whether or not it could publish them.
+    pub fn rows_passed(&self) -> u64 {
+        self.rows_published + self.dead_letters + self.rows_skipped
+    }
+
     /// How far behind publishing is at `now_ms` (milliseconds since the Unix epoch), in milliseconds: the time since
     /// [`pending_commit_time_ms`](Self::pending_commit_time_ms); 0 when there is none.
     pub fn lag_ms(&self, now_ms: i64) -> i64 {
@@ -380,7 +386,8 @@ impl Status {
         shared.dead_letters.fetch_add(reached.dead_letters, Ordering::Relaxed);
         shared.rows_skipped.fetch_add(reached.skipped, Ordering::Relaxed);
         shared.commits.fetch_add(1, Ordering::Relaxed);
-        shared.rows_published.fetch_add(reached.rows, Ordering::Relaxed);
+        let published = reached.rows.saturating_sub(reached.dead_letters + reached.skipped);
+        shared.rows_published.fetch_add(published, Ordering::Relaxed);
         shared.transactions.fetch_add(reached.transactions, Ordering::Relaxed);
         if reached.rows > 0 {
             let last_commit_time_ms = reached.commit_time_micros.div_euclid(1000);

@@ -48,7 +48,7 @@ impl PeerWaits {
             let known = earlier.extract_if(.., |wait| wait.peer.name == peer.name).next();
             let mut wait =
                 known.unwrap_or_else(|| Wait { peer: peer.clone(), began: now, advanced: now, is_given_up: false });
-            if wait.peer.rows_published != peer.rows_published {
+            if wait.peer.rows_passed != peer.rows_passed {
                 (wait.peer, wait.advanced) = (peer, now);
             }
             if !wait.is_given_up && (now >= wait.advanced + IDLE_TIME_MAX || now >= wait.began + WAIT_TIME_MAX) {
@@ -73,7 +73,7 @@ mod tests {
     fn waits(steps: &[(u64, Option<u64>)]) -> Vec<bool> {
         let (mut waits, start) = (PeerWaits::default(), Instant::now());
         let step = |(second, rows): &(u64, Option<u64>)| {
-            let peer = rows.map(|rows_published| Peer { name: "payments".to_owned(), rows_published });
+            let peer = rows.map(|rows_passed| Peer { name: "payments".to_owned(), rows_passed });
             waits.update(Vec::from_iter(peer), start + Duration::from_secs(*second)).is_some()
         };
         steps.iter().map(step).collect()

@@ -88,7 +88,7 @@ pub(super) struct Schedule {
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
     pub(crate) name: String,
-    pub(crate) rows_published: u64,
+    pub(crate) rows_passed: u64,
 }
 
 impl Status {
@@ -110,8 +110,9 @@ impl Status {
             let other = Status { shared: shared.upgrade()? };
             let is_caught_up = other.shared.schedule.is_caught_up.load(Ordering::Acquire);
             let is_elsewhere = other.lineage().get() == Lineage::CheckedElsewhere;
-            let rows_published = other.shared.rows_published.load(Ordering::Relaxed);
-            (!is_caught_up && !is_elsewhere).then(|| Peer { name: name.clone(), rows_published })
+            let counters = [&other.shared.rows_published, &other.shared.dead_letters, &other.shared.rows_skipped];
+            let rows_passed = counters.into_iter().map(|counter| counter.load(Ordering::Relaxed)).sum();
+            (!is_caught_up && !is_elsewhere).then(|| Peer { name: name.clone(), rows_passed })
         };
         self.shared.schedule.peers.lock().iter().filter_map(catching_up).collect()
     }

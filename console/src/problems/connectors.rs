@@ -172,7 +172,7 @@ fn stall(subject: &Subject, Facts { seen, flow, .. }: &Facts, now_ms: i64) -> Op
         _ => codes::CONNECTOR_STALLED.of(subject, detail),
     };
     // Heartbeats commit while the source is blocked, and the source is read ahead while the broker is.
-    let progress = if flow.has_unpublished { seen.commits } else { flow.received.wrapping_add(seen.rows_published) };
+    let progress = if flow.has_unpublished { seen.commits } else { flow.received.wrapping_add(seen.rows_passed()) };
     Some(match seen.state {
         _ if is_connected && flow.is_decoding => problem.after(LONG_WORK_TIME, progress),
         State::Standby => problem.after(HOLDER_TIME, progress),

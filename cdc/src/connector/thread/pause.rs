@@ -149,7 +149,7 @@ pub(super) fn revoke_used_permissions(connector: &mut Connector) {
         connector.auto_init = false;
     }
     // Until the progress record names a row, only this setting identifies the rows that were published before.
-    if seen.rows_published > 0 {
+    if seen.rows_passed() > 0 {
         connector.slot_start_lsn = None;
     }
 }
