@@ -2,9 +2,9 @@
 
 import { capitalized, withCode } from "./command.js";
 import { button, openForm } from "./dialog.js";
-import { h, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
+import { h, href, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
 import { several, subscriptionOfGroup } from "./format.js";
-import { post, refresh } from "./server.js";
+import { refresh } from "./server.js";
 
 const VIEWS = new Set(["connector", "subscription", "group"]);
 // More kinds would push the flow off the first screen.
@@ -24,10 +24,10 @@ export function problemList() {
   const element = h("section", { class: "problems", "aria-label": "Problems" }, none, folds, more);
   const show = keyedList(folds, fold);
 
-  function update({ problems, settings, user }) {
-    const mayDismiss = settings.allowWrites && (!user || user.isAdministrator);
+  function update({ problems, settings, allowEventActions, user }) {
+    const rights = { allowWrites: settings.allowWrites && (!user || user.isAdministrator), allowEventActions };
     const byKind = Map.groupBy(problems, (one) => `${one.severity} ${one.code}`);
-    const kinds = [...byKind].map(([key, members], index) => ({ key, members, mayDismiss, isAlone: problems.length === 1, isExtra: index >= KINDS_SHOWN }));
+    const kinds = [...byKind].map(([key, members], index) => ({ key, members, rights, isAlone: problems.length === 1, isExtra: index >= KINDS_SHOWN }));
     show(kinds);
     const extra = kinds.slice(KINDS_SHOWN).flatMap((kind) => kind.members);
     const critical = extra.filter((one) => one.severity === "critical").length;
@@ -38,13 +38,13 @@ export function problemList() {
   return { element, update };
 }
 
-function fold({ members: [{ code, severity, summary }], mayDismiss }) {
+function fold({ members: [{ code, severity, summary }], rights }) {
   const tone = severity === "critical" ? "bad" : "warn";
   const title = h("b");
   const subjects = h("span", { class: "soft" });
   const body = h("div");
   const element = h("details", { class: `notice problem ${tone}`, "data-code": code }, h("summary", {}, tag(severity, tone), title, subjects), body, h("small", { class: "soft" }, code));
-  const show = keyedList(body, (problem) => entry(problem, mayDismiss));
+  const show = keyedList(body, (problem) => entry(problem, rights));
   let isTouched = false;
   element.addEventListener("click", () => { isTouched = true; });
 
@@ -59,12 +59,12 @@ function fold({ members: [{ code, severity, summary }], mayDismiss }) {
   return { element, update };
 }
 
-function entry({ subject, lossId }, mayDismiss) {
+function entry({ subject, lossId, page }, rights) {
   const name = capitalized(subjectText(subject));
   const cause = h("p");
   const fix = h("p");
   const element = h("article", {}, h("b", {}, subject.name != null && VIEWS.has(subject.kind) ? link(name, subject.kind, subject.name) : name),
-    cause, fix, lossId != null && mayDismiss && button("Dismiss", () => dismiss(lossId)));
+    cause, page != null && rights[page.needs] && pageLink(page), fix, lossId != null && rights.allowWrites && button("Dismiss", () => dismiss(lossId)));
 
   function update(problem) {
     // A cause may contain an age, which changes while the user is copying it.
@@ -75,13 +75,17 @@ function entry({ subject, lossId }, mayDismiss) {
   return { element, update };
 }
 
+function pageLink({ text, path, section }) {
+  return h("p", { class: "page" }, h("a", { href: href(...path) + (section ? `?show=${section}` : "") }, text));
+}
+
 function dismiss(id) {
   openForm({
     title: "Dismiss this loss?",
     content: h("p", {}, "This removes it from the list. It does not bring any record back."),
     action: "Dismiss",
-    submit: async () => {
-      await post("api/dismiss", { id });
+    submit: async (send) => {
+      await send("api/dismiss", { id });
       refresh();
     },
   });

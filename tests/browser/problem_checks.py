@@ -22,7 +22,7 @@ NINE_KINDS = """
     const detail = 'key "`pillion x`" has waited for ' + ++responses + " s; see `pillion status`";
     const problems = [..."123456789"].flatMap((code) => names.map((name) => (
       { code, severity: "critical", summary: `kind ${code}`, subject: { kind: "group", name }, detail, fix: FIX })));
-    return Response.json({ ...await response.json(), problems });
+    return Response.json({ ...await response.json(), problems }, { headers: response.headers });
   };
 """.replace("FIX", json.dumps(f"Run `{COMMAND}`."))
 

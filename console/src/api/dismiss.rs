@@ -43,7 +43,10 @@ pub(super) async fn dismiss(
         }
     } else if let Some(subscription) = api.watched.subscriptions().into_iter().find(has_handled_undone) {
         if !dismiss_handled(&subscription.config, &id).await.map_err(|error| ApiError::upstream(&error))? {
-            return Err(ApiError::missing("further events have been listed; `pillion status` shows their id"));
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                "further events have been listed since, so nothing was dismissed; `pillion status` shows their id",
+            ));
         }
         subscription.status.clear_handled_undone();
     } else if let Some(directory) = api.watched.broker().as_ref().and_then(BrokerObserver::data_directory) {

@@ -48,10 +48,10 @@ codes! {
         "Another member replaced damaged batches since this process started.", "Check the disk. Nothing was lost.";
     RECORDS_DISCARDED = "records-discarded", Critical, "acknowledged records may be lost",
         "The broker discarded records that it may have acknowledged, or could not check a commit after a crash.",
-        "Run `pillion outbox audit --repair`, and check other producers' records.";
+        "Run `pillion outbox audit --repair` for outboxes, and `pillion cdc audit --repair` for captured tables. Check the records of other producers yourself.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
         "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if retention deleted only a transaction marker at the group's offset.",
-        "Unless the topic was deleted, raise the retention or fix its consumers. `pillion outbox republish --help` shows how to republish events, which every group then receives.";
+        "Unless the topic was deleted, raise the retention or fix its consumers. `pillion outbox republish --help` shows how to republish an outbox's events, and `pillion cdc snapshot --help` a captured table's rows. Every group then receives them.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
         "Correct that node's `--cluster`. If the set should have its data, follow the steps in that node's log.";
@@ -141,7 +141,7 @@ codes! {
         "A topic that a subscription names has not existed for three minutes.",
         "Correct its name in `topics`, or run `pillion topic create TOPIC` if it has had no event yet.";
     TOPICS_UNMATCHED = "topics-unmatched", Critical, "its pattern selects no topic",
-        "A subscription's `topics.pattern` selects no topic, although connectors have published events. It is critical once it has been listed for `ui.stuck.time.ms`.",
+        "A subscription's `topics.pattern` selects no topic, although connectors have published outbox events. It is critical once it has been listed for `ui.stuck.time.ms`.",
         "Correct `topics.pattern`, which must match a topic's whole name, and check the subscription's ACLs. If its topics have had no event yet, list them in `declared.topics`.";
     EVENTS_FAILING = "events-failing", Critical, "handlers fail",
         "A subscription's handler has failed for an event. It is critical once the event has waited for `ui.stuck.time.ms`.",

@@ -10,6 +10,10 @@ use super::codes::{DEAD_LETTERS_OPEN, DEAD_LETTERS_UNKNOWN};
 use super::problem::{Problem, Subject, age, time_since};
 use crate::watched::Watched;
 
+/// A change cannot be replayed. Unlike a snapshot, the repair needs no table's name, and also repeats a delete.
+const TABLES_FIX: &str = "Run `pillion dead-letter list` to see the causes, and remove them. Then publish the current \
+    rows with `pillion cdc audit --repair`, and close the letters with `pillion dead-letter dismiss --all`.";
+
 /// The problem of a connector with these letters, or with this reason why they cannot be counted.
 fn of_letters(
     connector: &str,
@@ -42,10 +46,8 @@ pub fn of_connectors_letters(
 ) -> Option<Problem> {
     let stuck_time = if config.on_error == OnError::Wait { Some(Duration::ZERO) } else { stuck_time };
     let problem = of_letters(name, counted, stuck_time, now_ms)?;
-    let Some(count) = counted.as_ref().ok().filter(|_| config.capture.is_enabled()) else { return Some(problem) };
-    let fix = "Run `pillion dead-letter list` to see the causes. Remove them, publish the rows again with `pillion cdc snapshot \
-               TABLE`, and dismiss each letter, as with `pillion dead-letter dismiss POSITION`.";
-    Some(problem.with_fix(fix).filled("POSITION", &position(count.oldest_open)))
+    let is_of_tables = counted.is_ok() && config.capture.is_enabled();
+    Some(if is_of_tables { problem.with_fix(TABLES_FIX) } else { problem })
 }
 
 pub(super) fn check(watched: &Watched, now_ms: i64) -> Vec<Problem> {

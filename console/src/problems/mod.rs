@@ -18,6 +18,7 @@ mod event_types;
 mod groups;
 mod letters;
 mod losses;
+mod pages;
 mod problem;
 mod service_groups;
 mod subscriptions;
@@ -142,7 +143,7 @@ pub(crate) fn shown(watched: &Watched) -> Vec<Problem> {
     for same in list(watched, Instant::now()).chunk_by(is_same_kind) {
         for problem in same.iter().take(SHOWN_PER_CODE_MAX) {
             shown.push(if may_see(watched, problem) {
-                problem.clone()
+                Problem { page: pages::of(problem), ..problem.clone() }
             } else {
                 anonymized(problem, "your user may not see the details".to_owned()).with_fix("Ask an administrator.")
             });

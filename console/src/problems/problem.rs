@@ -7,6 +7,7 @@ use pillion_trace_context::redact;
 use serde::{Deserialize, Serialize};
 
 use super::codes::Code;
+use super::pages::PageLink;
 use super::{SUBSCRIPTION_PREFIX, commands};
 
 const NAME_BYTES_MAX: usize = 300;
@@ -96,6 +97,9 @@ pub struct Problem {
     pub fix: String,
     /// For a loss, the argument of `pillion dismiss`. Other problems end with their cause.
     pub loss_id: Option<String>,
+    /// The console's page with buttons for the fix. Only the console's own response has it.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub(super) page: Option<PageLink>,
     #[serde(skip)]
     pub(super) delay: Option<Delay>,
     #[serde(skip)]
@@ -130,6 +134,7 @@ impl Code {
             detail: subject.complete(&shortened(&redact::text(detail.as_ref()), DETAIL_BYTES_MAX)),
             fix: subject.complete(self.fix),
             loss_id: None,
+            page: None,
             delay: None,
             reveals: Reveals::default(),
         }

@@ -82,7 +82,7 @@ pub(super) fn check(
         problems.extend(table_full(&subject, queue, &seen, watched.permits(Role::Administrator)));
     }
     if seen.state == SubscriptionState::Delivering && config.pattern.is_some() && status.selects_no_topic() {
-        problems.extend(unmatched(&subject, &published_topics(watched), config.topic_filter(), watched.stuck_time()));
+        problems.extend(unmatched(&subject, &outbox_topics(watched), config.topic_filter(), watched.stuck_time()));
     }
     problems
 }
@@ -96,9 +96,11 @@ fn table_full(subject: &Subject, queue: &Queue, seen: &SubscriptionSnapshot, sho
     Some(codes::TABLE_FULL.of(subject, format!("it has {} events{share}{keys}", queue.pending)).after(FULL_TIME, 0))
 }
 
-fn published_topics(watched: &Watched) -> Vec<String> {
+/// Captured tables do not count, because a subscription to events is right to select none of their topics.
+fn outbox_topics(watched: &Watched) -> Vec<String> {
     let mut topics = Vec::new();
-    for WatchedConnector { handle: connector, .. } in watched.connectors() {
+    let outboxes = watched.connectors().into_iter().filter(|connector| !connector.config.capture.is_enabled());
+    for WatchedConnector { handle: connector, .. } in outboxes {
         let has_events = |topic: &String| *topic != connector.dead_letter_topic && !topic.starts_with("__");
         topics.extend(connector.status.destinations().into_iter().filter(has_events));
     }

@@ -91,9 +91,13 @@ impl Arguments {
         }
         // With `--connector`, the slots and tables of the configuration's other parts would look abandoned.
         let hazards = if self.connectors.is_partial() { Vec::new() } else { leftovers(&chosen, &subscriptions).await };
+        let only_captures_tables = !chosen.is_empty() && chosen.iter().all(|it| it.config.capture.is_enabled());
         for config in subscriptions {
             let name = config.name.clone();
-            let lines = of_subscription(config, &running, &report).await;
+            // Without an outbox, a pattern for events is right to select no topic.
+            let expects_no_topic = only_captures_tables && config.topics.is_empty();
+            let mut lines = of_subscription(config, &running, &report).await;
+            lines.retain(|line| !(expects_no_topic && line.check == "topics"));
             if !self.json {
                 writeln!(std::io::stdout(), "{}subscription {name}", if examined.is_empty() { "" } else { "\n" })?;
                 lines.iter().for_each(print);
@@ -195,8 +199,7 @@ async fn of_connector(
         && !lines.iter().any(|line| line.has_code_of(&problem) && line.verdict == Verdict::Failed)
     {
         lines.retain(|line| !line.has_code_of(&problem));
-        let message = format!("{}; see `pillion dead-letter list` [{}]", problem.detail, problem.code);
-        lines.push(Line { check: "dead letters".to_owned(), message, ..Line::of(problem) });
+        lines.push(Line { check: "dead letters".to_owned(), ..Line::of(problem) });
     }
     lines.iter().for_each(show);
     findings.iter().map(line).chain(lines).collect()

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::Rows;
-use pillion_test_kit::{Running, output, wait_for};
+use pillion_test_kit::{Pillion, Running, output, wait_for};
 use pillion_test_postgres::Server;
 use serde_json::{Value, json};
 
@@ -195,5 +195,55 @@ async fn a_commit_does_not_repeat_the_state_of_many_tables_and_a_restart_continu
     let keys = pillion.cli(r"consume pillion.public.t0 --read-committed -e --format=%k\n").succeed().await?;
     assert_eq!(keys.lines().count(), COMMITS + 1);
     assert!(keys.contains(&format!(r#""id":{}"#, COMMITS + 1)), "{keys}");
+    pillion.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_project_that_only_captures_tables_has_no_false_alarm_and_its_advice_works() -> Result<()> {
+    let (postgres, folder) = (Server::start().await?, tempfile::tempdir()?);
+    let client = postgres.connect().await?;
+    client.batch_execute("CREATE TABLE prices (id int PRIMARY KEY, amount numeric(9, 2))").await?;
+    let file = |more: &str, decimals: &str| {
+        let url = postgres.url();
+        let sections = format!(
+            "{more}\n[connector.rows]\npostgres.url = '{url}'\ncapture = 'tables'\ntable.include.list = 'prices'\n\
+             decimal.handling.mode = '{decimals}'\n[subscription.shop]\npostgres.url = '{url}'\ntopics.pattern = 'outbox\\.event\\..*'\n"
+        );
+        std::fs::write(folder.path().join("pillion.toml"), sections)
+    };
+    let data = tempfile::tempdir()?;
+    let start = async |decimals: &str| {
+        file("", decimals)?;
+        let pillion = Pillion::server("run --auto-init").current_dir(&folder).data(&data).start().await?;
+        pillion.until_ready().await?;
+        file(&format!("listeners = 'PLAINTEXT://{}'", pillion.address()), decimals)?;
+        anyhow::Ok(pillion)
+    };
+    let mut pillion = start("precise").await?;
+    client.batch_execute("INSERT INTO prices VALUES (1, 1), (2, 'NaN')").await?;
+    let problems = wait_for("the dead letter", || async {
+        let problems = pillion.get("/api/overview").await?.body["problems"].take();
+        Ok(problems.to_string().contains("dead-letters-open").then_some(problems))
+    })
+    .await?;
+    assert_eq!(problems.as_array().map(Vec::len), Some(1), "{problems}");
+
+    // The cause is removed without a change of the row, so only the advice can publish it.
+    pillion.terminate().await?;
+    let mut pillion = start("string").await?;
+    let fix = problems[0]["fix"].as_str().context("no fix")?;
+    let commands = Vec::from_iter(fix.split('`').filter_map(|part| part.strip_prefix("pillion ")));
+    assert_eq!(commands.len(), 3, "{fix}");
+    for command in commands {
+        Pillion::new(command).current_dir(&folder).succeed().await?;
+    }
+    let records = pillion.cli("consume pillion.public.prices --read-committed -e").succeed().await?;
+    assert!(records.contains("NAN"), "{records}");
+    let (_, report, _) = Pillion::new("doctor").current_dir(&folder).output().await?;
+    assert!(report.contains("subscription shop") && !report.contains("no topic matches"), "{report}");
+    wait_for("no problem", || async {
+        Ok((pillion.get("/api/overview").await?.body["problems"] == json!([])).then_some(()))
+    })
+    .await?;
     pillion.terminate().await
 }
