@@ -7,11 +7,12 @@ import { button, openForm, readOnly } from "./dialog.js";
 import { Table, Tiles, breakable, facts, h, heading, link, nameLink, setChildren, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
-import { Refusal, fetchJson, post, refresh } from "./server.js";
+import { pagedList } from "./paging.js";
+import { Refusal, fetchJson, refresh } from "./server.js";
 import { scheduledEvents } from "./timers.js";
 
-const ASK_AGAIN = 10_000;
-const TABLES_SHOWN = 500;
+// Reading the health queries PostgreSQL and the brokers.
+const HEALTH_MAX_AGE_MS = 10_000;
 
 export function connectors() {
   const table = connectorTable();
@@ -34,11 +35,32 @@ export function connector(name, settings) {
   const pause = button("Pause", () => openPauseForm(name));
   const resume = button("Resume", () => openResumeForm(name), "main");
   pause.hidden = resume.hidden = true;
-  const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : settings.allowEventActions ? null : readOnly();
+  const mayPause = settings.allowWrites && (settings.user?.isAdministrator ?? true);
+  const actions = mayPause ? h("div", { class: "actions" }, pause, resume) : settings.allowWrites || settings.allowEventActions ? null : readOnly();
   const element = h("div", {}, heading(name, { parent: link("Connectors", "connectors"), actions }), notice, tiles.element,
     captured.element, charts, parts, h("h2", { id: "letters" }, "Dead letters"), letters.element, scheduled.element);
   const own = [];
-  let [health, asked] = [null, -Infinity];
+  let health = null;
+  // The time at which the health was read, and the connector's state then.
+  let healthRead = { atMs: -Infinity, state: null };
+  let letterCounts = null;
+
+  async function updateHealth(seen) {
+    const state = `${seen.state} ${seen.sessions}`;
+    if (state !== healthRead.state || performance.now() - healthRead.atMs > HEALTH_MAX_AGE_MS) {
+      health = (await fetchJson("api/connector", { name })).health;
+      healthRead = { atMs: performance.now(), state };
+      if (!seen.isPolling) tiles.set("Retained WAL", bytes(seen.retainedBytes), limit(health.slot));
+    }
+    setChildren(parts, sections({ ...seen, health }));
+  }
+
+  function updateLetters(seen) {
+    const counts = `${seen.deadLetters} ${seen.openDeadLetters}`;
+    if (counts !== letterCounts) letters.invalidate();
+    letterCounts = counts;
+    return letters.update();
+  }
 
   async function update() {
     const [all, samples] = await Promise.all([fetchJson("api/connectors"), fetchJson("api/history")]);
@@ -56,7 +78,7 @@ export function connector(name, settings) {
     notice.hidden = !problem;
     setChildren(notice, withCode(problem ?? ""));
     tiles.set("State", state, seen.paused ? several(seen.paused.attempts, "failed attempt") : "", kind);
-    tiles.set("Published", count(seen.published), `in ${several(seen.transactions, "transaction")}`);
+    tiles.set("Published", count(seen.published), "since startup");
     // A connector that is not streaming receives nothing, so it cannot know the age of the oldest unpublished row.
     tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : seen.state === "streaming" ? "0 s" : "–",
       !seen.isPolling ? `${bytes(seen.lagBytes)} of WAL` : waiting == null ? "" : `${several(waiting, "row")} waiting`);
@@ -65,21 +87,17 @@ export function connector(name, settings) {
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
     own.push({ atMs: Date.now(), ...seen });
     if (own.length > 900) own.shift();
-    const before = samples.filter((sample) => name in sample.connectors && sample.atMs < own[0].atMs);
+    const before = samples.filter((sample) => Object.hasOwn(sample.connectors, name) && sample.atMs < own[0].atMs);
     const live = [...before.map((sample) => ({ atMs: sample.atMs, ...sample.connectors[name] })), ...own];
     published.update(rates(live, (sample) => sample.published));
     lag.update(live.map((sample) => [sample.atMs, sample.lagBytes]));
     kept.update(live.map((sample) => [sample.atMs, sample.retainedBytes]));
-    await scheduled.update(seen.schedule);
-    if (seen.capture === "tables") await captured.update();
-    if (performance.now() - asked > ASK_AGAIN) {
-      // It asks Postgres and the brokers anew, which is not done for each look.
-      health = (await fetchJson("api/connector", { name })).health;
-      asked = performance.now();
-      if (!seen.isPolling) tiles.set("Retained WAL", bytes(seen.retainedBytes), limit(health.slot));
-      parts.replaceChildren(...sections({ ...seen, health }));
-      await letters.update();
-    }
+    // A part that fails or waits must not keep the others from being updated.
+    const results = await Promise.allSettled([
+      scheduled.update(seen.schedule), seen.capture === "tables" && captured.update(), updateHealth(seen), updateLetters(seen),
+    ]);
+    const failed = results.find(({ status, reason }) => status === "rejected" && reason.name !== "AbortError");
+    if (failed) throw failed.reason;
   }
   return { title: name, element, update, every: 2_000 };
 }
@@ -92,26 +110,29 @@ function capturedTables(connector) {
     changes("Inserts", "create"), changes("Updates", "update"), changes("Deletes", "delete"), changes("Truncates", "truncate"),
     { title: "Changes", class: "number phone", text: ({ changes }) => count(changes.create + changes.update + changes.delete + changes.truncate) },
     { title: "Snapshot", class: "words", text: (one) => snapshotText(one.snapshot) },
-  ], { key: (one) => one.table, label: "Captured tables", empty: "Tables are listed once the connector streams, if you may describe their topics." });
+  ], { key: (one) => one.table, label: "Captured tables", empty: "" });
   const staleTable = new Table([
     { title: "Table", node: (one) => breakable(one.table) },
     { title: "State", class: "nowrap", text: (one) => one.stale.state.replace("_", " ") },
     { title: "Reason", text: (one) => one.stale.reason },
   ], { key: (one) => one.table, label: "Stale tables", empty: "" });
-  const [warning, more] = [h("p", { class: "notice" }), h("p", { class: "more" })];
+  const warning = h("p", { class: "notice" });
+  const more = h("p", { class: "more" });
   const staleTables = h("div", {}, warning, staleTable.element);
-  const element = h("section", { class: "captured", hidden: true }, staleTables, h("h2", {}, "Captured tables"), table.element, more);
-  async function update() {
-    const { total, stale, hidden, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
+  const list = pagedList({ path: "api/captured-tables", parameters: () => ({ connector }), items: "tables", search: "Search tables", show, clear: () => table.update([], " ") });
+  const element = h("section", { class: "captured", hidden: true },
+    staleTables, h("h2", {}, "Captured tables"), h("div", { class: "bar" }, list.search), table.element, list.pager, more);
+
+  function show(tables, { stale, hidden }, empty) {
     element.hidden = false;
     staleTables.hidden = stale === 0;
     setText(warning, `The records of ${several(stale, "table")} may differ from the database.`);
     staleTable.update(tables.filter((one) => one.stale));
-    table.update(tables);
-    more.hidden = total + hidden <= tables.length;
-    setText(more, `Showing ${count(tables.length)} of ${several(total + hidden, "table")}.${hidden ? ` The ACLs hide ${count(hidden)}.` : ""}`);
+    table.update(tables, empty ?? "Tables are listed once the connector streams, if you may describe their topics.");
+    more.hidden = hidden === 0;
+    setText(more, `The ACLs hide ${several(hidden, "table")}.`);
   }
-  return { element, update };
+  return { element, update: list.update };
 }
 
 function snapshotText({ state, rowsRead, rowsEstimated }) {
@@ -123,12 +144,12 @@ const limit = (slot) => (slot == null ? "" : slot.retainedBytesMax == null ? "no
 
 function openPauseForm(name) {
   const text = "The connector stops publishing until you resume it or restart pillion, and PostgreSQL keeps the unpublished events. A standby in another process takes over unless it is paused too.";
-  openForm({ title: `Pause ${name}`, content: h("p", {}, text), action: "Pause connector", submit: () => post("api/connector/pause", { name }).then(() => { refresh(); }) });
+  openForm({ title: `Pause ${name}`, content: h("p", {}, text), action: "Pause connector", submit: (send) => send("api/connector/pause", { name }).then(() => { refresh(); }) });
 }
 
 function openResumeForm(name) {
   const text = "The connector continues after the last event that it published.";
-  openForm({ title: `Resume ${name}`, content: h("p", {}, text), action: "Resume connector", submit: () => post("api/connector/resume", { name }).then(() => { refresh(); }) });
+  openForm({ title: `Resume ${name}`, content: h("p", {}, text), action: "Resume connector", submit: (send) => send("api/connector/resume", { name }).then(() => { refresh(); }) });
 }
 
 function sections(seen) {
@@ -147,7 +168,7 @@ function sections(seen) {
     : health.slot
     ? facts([
       ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? withCode("lost; run `pillion doctor` for the recovery steps") : health.slot.walStatus],
-      ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(health.slot.retainedBytes)}, ${limit(health.slot)}`],
+      ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(seen.retainedBytes)}, ${limit(health.slot)}`],
     ])
     : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. `, withCode("Run `pillion doctor` for the fix."));
   const tables = health.tables.length

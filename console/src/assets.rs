@@ -76,6 +76,7 @@ static ASSETS: &[Asset] = &[
     script!("problems.js"),
     script!("produce.js"),
     script!("redeliver.js"),
+    script!("replay.js"),
     script!("replicas.js"),
     script!("sagas.js"),
     script!("server.js"),

@@ -27,8 +27,11 @@ use crate::setup::notes::{notes_table, readable_notes};
 use crate::setup::own_schema::{prepare_notes, setup_advice};
 use crate::source::polling::identity;
 
+pub use self::values::{ColumnValue, ReplayValues};
+
 #[cfg(test)]
 mod tests;
+mod values;
 
 /// What `pg_logical_emit_message` is called in place of a table.
 const EMITTED: &str = "pg_logical_emit_message";
@@ -111,14 +114,31 @@ pub enum WriteBackError {
     /// A column that the row does not have.
     #[error("the row has no column {0}")]
     NoColumn(String),
-    /// The database.
+    /// The stored row is not the one whose values the user has seen.
+    #[error("the event's outbox row has been changed or deleted since its values were shown")]
+    Changed,
+    /// PostgreSQL has rejected a statement, for this reason.
+    #[error("PostgreSQL rejected the replay: {0}")]
+    Rejected(String),
+    /// The database cannot be reached.
     #[error(transparent)]
-    Control(#[from] ControlError),
+    Control(ControlError),
+}
+
+impl From<ControlError> for WriteBackError {
+    fn from(error: ControlError) -> WriteBackError {
+        let Some(rejection) = error.rejection() else { return WriteBackError::Control(error) };
+        // The detail of a data exception explains the invalid value. That of other errors can quote a whole row.
+        match rejection.detail().filter(|_| rejection.code().code().starts_with("22")) {
+            Some(detail) => WriteBackError::Rejected(format!("{}. {detail}", rejection.message())),
+            None => WriteBackError::Rejected(rejection.message().to_owned()),
+        }
+    }
 }
 
 impl From<tokio_postgres::Error> for WriteBackError {
     fn from(error: tokio_postgres::Error) -> WriteBackError {
-        WriteBackError::Control(error.into())
+        ControlError::from(error).into()
     }
 }
 
@@ -169,6 +189,16 @@ pub(super) struct Attempt {
     row: Option<String>,
 }
 
+/// The table and the columns that a replay writes.
+struct Target {
+    /// The table's quoted name.
+    table: String,
+    /// The type of each column, by its name.
+    types: HashMap<String, String>,
+    /// The letter's values, which are written if the table lacks the row.
+    row: Map<String, Value>,
+}
+
 /// Writes one letter's row. Dropping it before the commit rolls back.
 pub(super) struct RowWriter<'a> {
     config: &'a ConnectorConfig,
@@ -176,6 +206,8 @@ pub(super) struct RowWriter<'a> {
     control: Control,
     /// The id of the stored row, if the replay corrects it.
     pub(super) former_id: Option<String>,
+    /// The [`ReplayValues::version`] that the row must still have.
+    pub(super) expected_version: Option<String>,
 }
 
 impl<'a> RowWriter<'a> {
@@ -195,7 +227,7 @@ impl<'a> RowWriter<'a> {
         if letter.source != own {
             return Err(WriteBackError::ForeignSource { is: letter.source.clone(), own });
         }
-        Ok(Self { config, letter, control, former_id: None })
+        Ok(Self { config, letter, control, former_id: None, expected_version: None })
     }
 
     /// Begins a transaction and writes. Of a stored row, only the `corrected` columns change. Returns whether a row was replaced.
@@ -261,10 +293,13 @@ impl<'a> RowWriter<'a> {
         Ok(self.control.client().batch_execute("commit").await?)
     }
 
-    /// The text of a column of the stored row, if there is one.
-    pub(super) async fn stored(&self, column: &str) -> Option<String> {
+    /// The text of a column of the stored row. The outer `None` means that no such row can be read, and the inner one is null.
+    pub(super) async fn stored(&self, column: &str) -> Option<Option<String>> {
         let (table, name) = (self.table().await.ok()?.name().quoted(), &self.config.router.event_id);
-        let id = literal(self.letter.row.as_ref()?.get(name)?.as_str()?);
+        let id = match &self.former_id {
+            Some(id) => literal(id),
+            None => literal(self.letter.row.as_ref()?.get(name)?.as_str()?),
+        };
         let query = format!("select {}::text from {table} where {} = {id}", identifier(column), identifier(name));
         self.control.client().query_one(&query, &[]).await.ok()?.try_get(0).ok()
     }
@@ -278,22 +313,14 @@ impl<'a> RowWriter<'a> {
 
     async fn write_row(&self, corrected: &[&String]) -> Result<bool, WriteBackError> {
         let (client, id) = (self.control.client(), &self.config.router.event_id);
-        let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
-        let outbox = self.table().await?;
-        // A column that a migration has removed since is omitted only if that loses nothing.
-        row.retain(|column, value| outbox.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
-        let (table, document) = (outbox.name().quoted(), Value::Object(row.clone()).to_string());
-        let mut types = column_types(client, &table).await?;
-        // A poller sees the row again only if this column gets its default.
-        if let Some(column) = &self.config.source_options.polling_transaction_column {
-            row.remove(column);
-            types.remove(column);
-        }
+        let Target { table, types, row } = self.target().await?;
+        let document = Value::Object(row.clone()).to_string();
         let stored_id = self.former_id.as_deref().map_or_else(|| "null".to_owned(), literal);
         let same_id =
             format!("from {table} where {} = coalesce({stored_id}, {})", identifier(id), letter_value(id, &types)?);
         client.batch_execute(&format!("begin; {REPLAY} {DURABLE}")).await?;
         if client.execute(&format!("select {same_id} limit 2"), &[&document]).await? != 1 {
+            self.check_version(values::WITHOUT_ROW)?;
             if !self.letter.truncated.is_empty() {
                 return Err(WriteBackError::Truncated(self.letter.truncated.clone()));
             }
@@ -309,10 +336,12 @@ impl<'a> RowWriter<'a> {
             client.batch_execute(SUSPEND_KEYS).await?;
         }
         // The large values never leave the server.
+        let version = if self.expected_version.is_some() { values::STORED_VERSION } else { "''" };
         let both = format!(
-            "with stored as (delete {same_id} returning *), written as ({insert} from stored) select from stored"
+            "with stored as (delete {same_id} returning *), written as ({insert} from stored) select {version} from stored"
         );
-        client.query_one(&both, &[&document]).await?;
+        let replaced = client.query_opt(&both, &[&document]).await?.ok_or(WriteBackError::Changed)?;
+        self.check_version(replaced.try_get(0)?)?;
         let changed = "pg_stat_get_xact_tuples_deleted(conrelid) + pg_stat_get_xact_tuples_updated(conrelid)";
         if client
             .execute(&format!("select {ACTIVE_KEYS} and {changed} > (conrelid = confrelid)::int"), &[&table])
@@ -322,6 +351,28 @@ impl<'a> RowWriter<'a> {
             client.batch_execute(REFUSE_CASCADE).await?;
         }
         Ok(true)
+    }
+
+    fn check_version(&self, version: &str) -> Result<(), WriteBackError> {
+        match &self.expected_version {
+            Some(expected) if expected != version => Err(WriteBackError::Changed),
+            _ => Ok(()),
+        }
+    }
+
+    async fn target(&self) -> Result<Target, WriteBackError> {
+        let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
+        let outbox = self.table().await?;
+        // A column that a migration has removed since is omitted only if that loses nothing.
+        row.retain(|column, value| outbox.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
+        let table = outbox.name().quoted();
+        let mut types = column_types(self.control.client(), &table).await?;
+        // A poller sees the row again only if this column gets its default.
+        if let Some(column) = &self.config.source_options.polling_transaction_column {
+            row.remove(column);
+            types.remove(column);
+        }
+        Ok(Target { table, types, row })
     }
 
     /// The row may have come from a partition or child; it goes back through the outbox table.

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
-use super::rows::{Rows, respond};
+use super::rows::Rows;
 use super::{Api, Page, connectors};
 use crate::documents::{CapturedTable, Staleness, TableSnapshot};
 use crate::memory::Reservation;
@@ -42,7 +42,7 @@ impl Group {
     }
 }
 
-/// Handles `/api/captured-tables`.
+/// Handles `/api/captured-tables`. The numbers of stale and hidden tables ignore the search.
 pub(super) async fn list(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
@@ -59,18 +59,21 @@ pub(super) async fn list(
         for group in Group::IN_ORDER {
             for connector in &connectors {
                 let tables = connector.status.tables().filter(|table| Group::of(table) == group);
-                for table in tables.filter(|one| is_wanted(&one.table.to_string()) && api.watched.may_see_table(one)) {
+                for table in tables.filter(|one| api.watched.may_see_table(one)) {
+                    stale += usize::from(table.stale.is_some());
+                    if !is_wanted(&table.table.to_string()) {
+                        continue;
+                    }
                     if total >= page.skip && rows.len() < page.limit() {
                         let _ = rows.push(&row(&connector.name, &table));
                     }
                     total += 1;
-                    stale += usize::from(table.stale.is_some());
                 }
             }
         }
         let hidden =
             connectors.iter().flat_map(|one| one.status.tables()).filter(|one| !api.watched.may_see_table(one));
-        respond(json!({ "total": total, "stale": stale, "hidden": hidden.count() }), [("tables", rows)])
+        page.respond(json!({ "stale": stale, "hidden": hidden.count() }), total, "tables", rows)
     });
     Ok(listed.await?)
 }

@@ -95,6 +95,7 @@ const ROUTES: &[Route] = &[
     ("/api/connector/pause", Role::Operator, || post(connectors::pause)),
     ("/api/connector/resume", Role::Operator, || post(connectors::resume)),
     ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
+    ("/api/dead-letter", Role::Operator, || get(dead_letters::describe)),
     ("/api/dead-letters", Role::User, || get(dead_letters::list)),
     ("/api/dead-letters/dismiss", Role::Operator, || post(dead_letters::dismiss)),
     ("/api/dead-letters/replay", Role::Operator, || post(dead_letters::replay)),

@@ -43,6 +43,7 @@ pub(crate) const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/connector/pause", r#"{"name":"shop"}"#, 403, 403),
     ("/api/dismiss", r#"{"id":"0"}"#, 403, 403),
     ("/api/connector/resume", r#"{"name":"shop"}"#, 403, 403),
+    ("/api/dead-letter?connector=shop&partition=0&offset=0", "", 403, 403),
     ("/api/dead-letters?topic=hidden-topic", "", 403, 403),
     ("/api/dead-letters/dismiss", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),
     ("/api/dead-letters/replay", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),

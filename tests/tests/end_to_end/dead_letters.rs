@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::Rows;
-use pillion_test_kit::{Pillion, Program, wait_for};
+use pillion_test_kit::{Pillion, Program, http, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
 use serde_json::{Value, json};
@@ -199,7 +199,8 @@ async fn a_large_row_is_replayed_and_published_again_from_the_table() -> Result<
 
     let place = outbox.fail(2, "bad name", large).await?;
     outbox.sql.batch_execute("DELETE FROM outbox").await?;
-    assert!(outbox.tool("dead-letter replay").arg(place).fail().await?.contains("does not have the row"));
+    let replay = outbox.tool("dead-letter replay -c aggregatetype=t").arg(place);
+    assert!(replay.fail().await?.contains("does not have the row"));
     assert!(republish.fail().await?.contains("not in any outbox table"));
     Ok(())
 }
@@ -377,5 +378,63 @@ async fn a_replay_keeps_the_stored_row_and_the_rows_that_refer_to_it() -> Result
     as_relay.succeed().await?;
     assert_eq!(outbox.sql.query("TABLE attachments", &[]).await?.len(), 2);
     assert_eq!(outbox.audit().await?, json!([2, 0, 0]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_that_would_fail_is_refused_and_one_that_fails_again_names_its_new_letter() -> Result<()> {
+    let outbox = Outbox::start().await?;
+    let invalid = outbox.fail(1, "bad name", "'1'").await?;
+    for flags in ["", "--dry-run"] {
+        let error = outbox.tool(&format!("dead-letter replay {invalid} {flags}")).fail().await?;
+        assert!(error.contains("would fail again unless you correct its aggregatetype"), "{error}");
+    }
+    let error = outbox.tool("dead-letter replay -c aggregatetype=t --payload {").arg(&invalid).fail().await?;
+    assert!(error.contains("PostgreSQL rejected the replay: invalid input") && !error.contains("db error"), "{error}");
+    assert_eq!(outbox.cli("dead-letter list -J").json().await?["state"], "open");
+    outbox.cli("dead-letter dismiss").arg(&invalid).succeed().await?;
+
+    let large = outbox.fail(2, "t", "to_jsonb(repeat('x', 1500000))").await?;
+    let (code, _, error) = outbox.tool("dead-letter replay").arg(large).output().await?;
+    let new = place(&open_letter(&outbox.cli("dead-letter list --state open -J")).await?);
+    assert!(code == 1 && error.contains(&format!("failed again, and is now dead letter {new}")), "{error}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_changes_only_the_letter_that_was_seen_and_reports_a_connector_that_waits() -> Result<()> {
+    let postgres = Server::start().await?;
+    let run = Pillion::server("run --auto-init --set ui.login=false --postgres").arg(postgres.url()).start().await?;
+    run.until_ready().await?;
+    run.cli("topic create outbox.event.stock --config cleanup.policy=compact").succeed().await?;
+    // With the default `on.error`, a row without the key that its topic requires is a letter only if it is gone.
+    let rows = "ALTER TABLE outbox ALTER aggregateid DROP NOT NULL;
+        INSERT INTO outbox (id, aggregatetype, type) VALUES (gen_random_uuid(), 'stock', 'Counted'); DELETE FROM outbox";
+    postgres.connect().await?.batch_execute(rows).await?;
+    open_letter(&run.cli("dead-letter list -J")).await?;
+    let console = run.console().await?;
+    let post = async |action: &str, state: &str, correction: Value| {
+        let body =
+            json!({ "connector": "default", "partition": 0, "offset": 0, "state": state, "correction": correction });
+        http::request(console, "POST", &format!("/api/dead-letters/{action}"), &["x-pillion-console: 1"], Some(&body))
+            .await
+    };
+    assert_eq!(post("dismiss", "open", json!({})).await?.status, 200);
+    for action in ["dismiss", "replay"] {
+        assert_eq!(post(action, "open", json!({})).await?.status, 409, "{action}");
+    }
+    assert_eq!(post("replay", "dismissed", json!({ "version": "of a row that is gone" })).await?.status, 409);
+
+    let shown = run.get("/api/dead-letter?connector=default&partition=0&offset=0").await?.body;
+    assert_eq!(shown["values"]["isStored"], false);
+    let replayed = post("replay", "dismissed", json!({ "version": shown["values"]["version"] })).await?;
+    assert_eq!(replayed.body["result"]["kind"], "unconfirmed", "{}", replayed.text);
+    assert_eq!(post("replay", "dismissed", json!({})).await?.status, 409);
+    let connector = wait_for("the failure", || async {
+        let connector = run.get("/api/connectors").await?.body["connectors"][0].take();
+        Ok(connector["paused"].is_object().then_some(connector))
+    })
+    .await?;
+    assert_eq!([&connector["published"], &connector["deadLetters"]], [0, 1]);
     Ok(())
 }

@@ -10,6 +10,7 @@ mod letter;
 mod owner;
 mod redelivery;
 mod resolver;
+mod results;
 mod states;
 
 use std::collections::{BTreeMap, HashMap};
@@ -26,7 +27,9 @@ use thiserror::Error;
 pub(super) use self::erasure::erase_closed;
 pub use self::letter::{Letter, LetterId};
 pub use self::owner::{Owner, slot_of};
+pub use self::redelivery::record_values;
 pub use self::resolver::{Correction, Outcome, Resolver, destination};
+pub use self::results::ReplayResult;
 pub use self::states::{LetterState, States, state_topic, transactional_id};
 use super::dead_letter::WriteBackError;
 use crate::config::{ConnectorConfig, OnError};
@@ -50,6 +53,9 @@ pub enum LetterError {
     /// The ACLs deny a request.
     #[error("{0}")]
     Forbidden(String),
+    /// Another resolver has fenced this one.
+    #[error("another replay or dismissal interrupted this one; it is safe to repeat it")]
+    Interrupted,
     /// Any other error of the cluster.
     #[error("{0}")]
     Cluster(String),
@@ -63,9 +69,7 @@ impl LetterError {
                 | ErrorCode::GroupAuthorizationFailed
                 | ErrorCode::TransactionalIdAuthorizationFailed,
             ) => LetterError::Forbidden(causes::text(error)),
-            Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch) => {
-                LetterError::Cluster("another replay or dismissal interrupted this one; it is safe to repeat it".into())
-            }
+            Some(ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch) => LetterError::Interrupted,
             _ => LetterError::Cluster(causes::text(error)),
         }
     }
@@ -104,7 +108,7 @@ impl From<ReadError> for LetterError {
 ///
 /// # Errors
 /// If the topic cannot be read, or `each` fails.
-async fn scan(
+pub async fn scan(
     client: &Client,
     topic: &str,
     memory_bytes: usize,

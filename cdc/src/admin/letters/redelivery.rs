@@ -7,10 +7,29 @@ use pillion_client::{Client, ConsumedRecord, Header, ProducerRecord};
 
 use super::letter::SHARE_PREFIX;
 use super::{Correction, Letter, LetterError, read_record};
+use crate::admin::dead_letter::{ColumnValue, ReplayValues};
 use crate::readback::is_unknown;
 
 /// The most groups whose offsets are checked.
 const GROUPS_MAX: usize = 1000;
+
+/// The key and the payload that a replay of a share group's letter would produce. A record may take `memory_bytes`.
+///
+/// # Errors
+/// If it is not such a letter, or the cluster fails.
+pub async fn record_values(
+    client: &Client,
+    letter: Letter<'_>,
+    memory_bytes: usize,
+) -> Result<ReplayValues, LetterError> {
+    let (_, source, position) = origin(letter)?;
+    let original = Redelivery::new(client, memory_bytes).original(letter, source, position).await?;
+    let record = original.as_ref().unwrap_or(letter.0);
+    Ok(ReplayValues::without_row(vec![
+        ColumnValue::new("key", record.key.as_deref(), false),
+        ColumnValue::new("payload", record.value.as_deref(), original.is_none()),
+    ]))
+}
 
 pub(super) struct Redelivery<'a> {
     client: &'a Client,
@@ -25,10 +44,7 @@ impl<'a> Redelivery<'a> {
     }
 
     pub(super) async fn record(&mut self, letter: Letter<'_>, fix: &Correction) -> Result<ProducerRecord, LetterError> {
-        let position = || Some((letter.share("partition")?.parse().ok()?, letter.share("offset")?.parse().ok()?));
-        let (Some(group), Some(source), Some(position)) = (letter.group(), letter.share("topic"), position()) else {
-            return refused("this is not a share group's dead letter; a row needs its connector (--config)".into());
-        };
+        let (group, source, position) = origin(letter)?;
         if !fix.columns.is_empty() {
             return refused("a share group's record has no columns; use --key, --payload or --to".into());
         }
@@ -97,7 +113,9 @@ impl<'a> Redelivery<'a> {
         if self.checked == pair {
             return Ok(());
         }
-        let fix = format!("Name the target topic (--to): one that only {group} reads, or {topic} to accept that");
+        let fix = format!(
+            "Name the target topic, with --to or in the console's form: one that only {group} reads, or {topic} to accept that"
+        );
         let groups = admin.list_groups().await?;
         if groups.len() > GROUPS_MAX {
             return refused(format!("other groups may read {topic}, and would get the record again. {fix}"));
@@ -113,6 +131,15 @@ impl<'a> Redelivery<'a> {
         }
         self.checked = pair;
         Ok(())
+    }
+}
+
+/// The group of a letter, and the topic, partition and offset of its record.
+fn origin(letter: Letter<'_>) -> Result<(&str, &str, (i32, i64)), LetterError> {
+    let position = || Some((letter.share("partition")?.parse().ok()?, letter.share("offset")?.parse().ok()?));
+    match (letter.group(), letter.share("topic"), position()) {
+        (Some(group), Some(source), Some(position)) => Ok((group, source, position)),
+        _ => refused("this is not a share group's dead letter; a row needs its connector (--config)".into()),
     }
 }
 

@@ -16,11 +16,13 @@ use pillion_client::{
 };
 
 use super::redelivery::Redelivery;
+use super::results::{ReplayResult, ResultWatch};
 use super::states::{self, Entry, read_entries};
 use super::{Letter, LetterError, LetterId, LetterState, States, access, copies, scan, state_topic, transactional_id};
 use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
+use crate::router::{RouteError, TopicRoute};
 use crate::setup::notes::RECEIPT_PREFIX;
 use crate::undone;
 
@@ -45,6 +47,9 @@ pub struct Correction {
     pub payload: Option<String>,
     /// A row's columns; `None` is null.
     pub columns: Vec<(String, Option<String>)>,
+    /// The [version](crate::admin::dead_letter::ReplayValues::version) of the values that were corrected. A replay
+    /// refuses a row that has another one.
+    pub version: Option<String>,
 }
 
 impl Correction {
@@ -71,7 +76,7 @@ pub enum Outcome {
     AlreadyReplayed,
 }
 
-/// Changes the states of one dead-letter topic. After [`LetterError::Cluster`] or [`LetterError::Forbidden`], discard it.
+/// Changes the states of one dead-letter topic. Discard it after any error but [`LetterError::Refused`] and [`LetterError::Row`].
 pub struct Resolver<'a> {
     client: &'a Client,
     topic: &'a str,
@@ -86,6 +91,7 @@ pub struct Resolver<'a> {
     memory_bytes: usize,
     mode: Mode,
     redelivery: Redelivery<'a>,
+    watch: ResultWatch<'a>,
 }
 
 enum Mode {
@@ -125,6 +131,7 @@ impl<'a> Resolver<'a> {
             memory_bytes,
             mode: Mode::DryRun,
             redelivery,
+            watch: ResultWatch::new(client, topic, memory_bytes),
         }
     }
 
@@ -207,7 +214,7 @@ impl<'a> Resolver<'a> {
         Ok(if let Mode::DryRun = self.mode { Outcome::WouldWrite } else { Outcome::Wrote })
     }
 
-    /// Writes the row of a connector's letter to its outbox again.
+    /// Writes the row of a connector's letter to its outbox again. [`Resolver::results`] shows what becomes of it.
     ///
     /// # Errors
     /// [`LetterError`]. The replay can always be repeated.
@@ -231,10 +238,19 @@ impl<'a> Resolver<'a> {
                 "a failover or a restore has undone this event. {UNDONE_ADVICE}"
             )));
         }
-        if let Mode::DryRun = self.mode {
-            return Ok(Outcome::WouldWrite);
-        }
         let mut writer = RowWriter::connect(config, &letter).await?;
+        let id_of = |letter: &DeadLetter| Some(letter.row.as_ref()?.get(&config.router.event_id)?.as_str()?.to_owned());
+        let former_id = record.value.as_ref().and_then(|value| id_of(&DeadLetter::read(value).ok()?));
+        let mut event_id = Letter(record).event_id().map(str::to_owned);
+        if former_id != id_of(&letter) {
+            writer.former_id = former_id;
+            event_id = id_of(&letter);
+        }
+        writer.expected_version.clone_from(&fix.version);
+        let destination = route(config, Some(&writer), &letter, fix).await;
+        if let Mode::DryRun = self.mode {
+            return check_route(config, destination, is_forced).map(|_| Outcome::WouldWrite);
+        }
         if !is_forced && writer.may_be_undone().await? {
             let reason = "the outbox lacks this event's row, and the database has lost its slot or commits";
             return Err(LetterError::Refused(format!(
@@ -243,11 +259,6 @@ impl<'a> Resolver<'a> {
         }
         if matches!(self.mode, Mode::Unrecorded) {
             writer.prepare_receipt().await?;
-        }
-        let id_of = |letter: &DeadLetter| Some(letter.row.as_ref()?.get(&config.router.event_id)?.as_str()?.to_owned());
-        let former_id = record.value.as_ref().and_then(|value| id_of(&DeadLetter::read(value).ok()?));
-        if former_id != id_of(&letter) {
-            writer.former_id = former_id;
         }
         if let Some(attempt) = self.entries.get(&id).and_then(|entry| entry.attempt.as_ref()) {
             let unknown = "an earlier replay did not finish, and the outbox does not show whether it took effect. If \
@@ -260,6 +271,8 @@ impl<'a> Resolver<'a> {
         if !is_forced && writer.has_receipt(&receipt).await? {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
+        let destination = check_route(config, destination, is_forced)?;
+        self.watch.prepare(destination.as_deref()).await;
         let (is_replaced, attempt) =
             writer.write(&Vec::from_iter(fix.values(config).map(|(column, _)| column))).await?;
         if matches!(self.mode, Mode::Unrecorded) && !writer.add_receipt(&receipt).await? && !is_forced {
@@ -268,7 +281,13 @@ impl<'a> Resolver<'a> {
         self.commit(vec![(id, Some(Entry::new(state, Some(attempt))))], None).await?;
         writer.commit().await?;
         self.mark_replayed(id).await?;
+        self.watch.add(id, event_id.as_deref());
         Ok(if is_replaced { Outcome::Replaced } else { Outcome::Wrote })
+    }
+
+    /// The results of the rows that were written since the last call. It waits up to five seconds for each next one.
+    pub async fn results(&mut self) -> HashMap<LetterId, ReplayResult> {
+        self.watch.finish().await
     }
 
     async fn is_listed_as_undone(&mut self, record: &ConsumedRecord) -> Result<bool, LetterError> {
@@ -396,14 +415,48 @@ fn corrected<'a>(
 
 /// The topic that a replay of a connector's letter would publish to, if it can be determined.
 pub async fn destination(config: &ConnectorConfig, record: &ConsumedRecord, fix: &Correction) -> Option<String> {
-    let ((mut letter, _), router) = (corrected(config, record, fix).ok()?, &config.router);
-    if fix.values(config).all(|(column, _)| *column != router.route_by) {
-        let stored = async { RowWriter::connect(config, &letter).await.ok()?.stored(&router.route_by).await }.await;
-        if let (Some(stored), Some(row)) = (stored, &mut letter.row) {
-            row.insert(router.route_by.clone(), stored.into());
+    let (letter, _) = corrected(config, record, fix).ok()?;
+    let writer = RowWriter::connect(config, &letter).await.ok();
+    route(config, writer.as_ref(), &letter, fix).await?.ok()
+}
+
+/// Routes a corrected letter by the value that its replay would write; `None` if that value is unknown.
+async fn route(
+    config: &ConnectorConfig,
+    writer: Option<&RowWriter<'_>>,
+    letter: &DeadLetter,
+    fix: &Correction,
+) -> Option<Result<String, RouteError>> {
+    let router = &config.router;
+    let stored = match writer {
+        Some(writer) if fix.values(config).all(|(column, _)| *column != router.route_by) => {
+            writer.stored(&router.route_by).await
         }
+        _ => None,
+    };
+    let value = match (stored, &letter.row) {
+        (Some(stored), _) => stored,
+        (None, Some(row)) => row.get(&router.route_by)?.as_str().map(str::to_owned),
+        (None, None) => {
+            let members: serde_json::Value = serde_json::from_str(&letter.message.as_ref()?.content).ok()?;
+            Some(members.get(&router.route_by)?.as_str()?.to_owned())
+        }
+    };
+    let route = TopicRoute::new(&router.topic_regex, &router.topic_replacement).ok()?;
+    Some(value.ok_or(RouteError::NoRoute).and_then(|value| Ok(route.topic(&value)?.to_string())))
+}
+
+/// Refuses a row without a valid topic. With `on.error=wait`, it would hold up all later events.
+fn check_route(
+    config: &ConnectorConfig,
+    destination: Option<Result<String, RouteError>>,
+    is_forced: bool,
+) -> Result<Option<String>, LetterError> {
+    match destination {
+        Some(Err(error)) if !is_forced => Err(LetterError::Refused(format!(
+            "nothing was written, because the event would fail again unless you correct its {}: {error}",
+            config.router.route_by
+        ))),
+        destination => Ok(destination.and_then(Result::ok)),
     }
-    let row = letter.row.or_else(|| serde_json::from_str(&letter.message?.content).ok())?;
-    let route = crate::router::TopicRoute::new(&router.topic_regex, &router.topic_replacement).ok()?;
-    Some(route.topic(row.get(&router.route_by)?.as_str()?).ok()?.to_string())
 }

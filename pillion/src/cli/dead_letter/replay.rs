@@ -5,11 +5,13 @@ use std::io::Write;
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::admin::letters::{Correction, Letter, LetterError, LetterState, Outcome, Resolver};
+use pillion_cdc::admin::letters::{
+    Correction, Letter, LetterError, LetterId, LetterState, Outcome, ReplayResult, Resolver,
+};
 use pillion_trace_context::causes;
 use serde_json::json;
 
-use super::found::{Found, held_bytes_max, read};
+use super::found::{Found, Place, held_bytes_max, read};
 use super::selection::SelectionFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::report::Report;
@@ -28,7 +30,8 @@ Examples:
   pillion dead-letter replay 0:3 --topic dlq.jobs --to jobs.retry
 
 Repeating the command is safe, and completes an interrupted replay. An event arrives after newer
-ones with its key. If it fails again, it becomes a new dead letter.
+ones with its key. The command waits up to five seconds for the connector to publish a row. It
+fails if the row becomes a dead letter again, and refuses a row without a valid topic name.
 
 A connector's row is inserted into its outbox again, and replaces the row with its id, from which
 truncated columns are taken. The role needs SELECT, INSERT and DELETE.
@@ -46,7 +49,7 @@ pub(super) struct Replay {
     /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
-    /// Replay a letter that was, or may have been, replayed before, or whose event is undone
+    /// Replay a letter that was, or may have been, replayed before, or whose event is undone or has no valid topic
     #[arg(long, conflicts_with = "all")]
     force: bool,
     /// Only report what would be written
@@ -85,6 +88,7 @@ impl Replay {
         for group in &selection.groups {
             let found = read(client, topic, group).await?;
             resolver.load(&Vec::from_iter(found.iter().map(|one| &one.record))).await?;
+            let letters = Vec::from_iter(found.iter().map(|one| (one.letter_id(), one.place())));
             for one in found {
                 if self.letters.all && (resolver.state(&one.record) != LetterState::Open || selection.is_foreign(&one))
                 {
@@ -102,12 +106,14 @@ impl Replay {
                     }
                     Err(error) => {
                         report.failed(json!({ "place": place }), format!("{place}: {}", causes::text(&error)));
-                        if matches!(error, LetterError::Cluster(_) | LetterError::Forbidden(_)) {
+                        if !matches!(error, LetterError::Refused(_) | LetterError::Row(_)) {
+                            report_results(&mut resolver, &letters, &mut report).await?;
                             return report.finish();
                         }
                     }
                 }
             }
+            report_results(&mut resolver, &letters, &mut report).await?;
         }
         report.finish()
     }
@@ -123,7 +129,13 @@ impl Replay {
             None => (column.clone(), None),
         };
         let columns = self.columns.iter().map(column).collect();
-        let fix = Correction { topic: self.to.clone(), key: self.key.clone(), payload: self.payload.clone(), columns };
+        let fix = Correction {
+            topic: self.to.clone(),
+            key: self.key.clone(),
+            payload: self.payload.clone(),
+            columns,
+            version: None,
+        };
         if self.force {
             resolver.ignore_replays(&one.record);
         }
@@ -141,4 +153,29 @@ impl Replay {
             Outcome::AlreadyReplayed => "already replayed",
         })
     }
+}
+
+/// Reports the rows that were written, but have not been seen in their topics.
+async fn report_results(resolver: &mut Resolver<'_>, letters: &[(LetterId, Place)], report: &mut Report) -> Result<()> {
+    let mut results = resolver.results().await;
+    let mut unconfirmed = 0;
+    for (id, place) in letters {
+        match results.remove(id) {
+            Some(ReplayResult::FailedAgain { partition, offset, reason }) => {
+                let letter = format!("{partition}:{offset}");
+                let error = format!("{place}: the event failed again, and is now dead letter {letter}: {reason}");
+                report.failed(json!({ "place": place.to_string(), "newPlace": letter }), error);
+            }
+            Some(ReplayResult::Unconfirmed) => unconfirmed += 1,
+            Some(ReplayResult::Published { .. }) | None => {}
+        }
+    }
+    if unconfirmed > 0 {
+        writeln!(
+            std::io::stderr(),
+            "warning: {unconfirmed} of the written events could not be seen in their topics yet. `pillion status` shows \
+             whether the connector is running, and whether it waits at one of them"
+        )?;
+    }
+    Ok(())
 }

@@ -42,7 +42,8 @@ async fn a_replay_that_fails_again_does_not_reset_the_age_of_its_event() -> Resu
     let running = project.in_folder("relay", "run").start().await?;
     project.execute(&format!("{INSERT} VALUES ('no topic!', 'k', 'Placed', '1')")).await?;
     let first = until_problems(&running, |list| list.contains("the oldest has waited")).await?;
-    project.in_folder("relay", &printed_command(&first, "dead-letter replay")?).succeed().await?;
+    let replay = project.in_folder("relay", &printed_command(&first, "dead-letter replay")?).arg("--force");
+    assert!(replay.fail().await?.contains("the event failed again"));
     let second = until_problems(&running, |list| list.contains("replay 0:") && !list.contains("replay 0:0")).await?;
     assert!(second.contains("critical"), "{second}");
     Ok(())
