@@ -13,7 +13,6 @@ mod closed;
 mod connectors;
 mod debezium;
 mod derived;
-mod duration;
 mod effective;
 mod file;
 mod fixed;
@@ -37,7 +36,7 @@ mod values;
 
 pub(crate) use address::{KAFKA_PORT, bootstrap_servers, with_port};
 pub(crate) use connectors::{Connector, NO_DATABASE, is_address};
-pub(crate) use duration::{in_unit_of, parse_duration};
+pub(crate) use pillion_settings::duration::{in_unit_of, parse_duration};
 pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;

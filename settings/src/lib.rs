@@ -1,10 +1,11 @@
-//! The declaration of settings, the form of addresses, and the masking of secrets.
+//! The declaration of settings, the forms of addresses and durations, and the masking of secrets.
 //!
 //! A [`Setting`] is one row of a [`Table`]. It has a name, a [`Parser`] with the range and the secrecy, a default, the
 //! field that stores the value, and a description. Constructors, `set` methods, DescribeConfigs, `pillion config`,
 //! docs/configuration.md and [`masking`] all read that row.
 
 pub mod address;
+pub mod duration;
 pub mod masking;
 mod parser;
 

@@ -173,6 +173,8 @@ const ORDERS: &[Order] = &[
             "router",
             "progress",
             "catalog",
+            "paging",
+            "shortened",
             "postgres",
             "memory",
             "terms",

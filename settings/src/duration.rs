@@ -18,7 +18,7 @@ const KEY_UNITS: [(&str, u64, &str); 4] = [
 ];
 
 /// Parses a duration. A day has 24 hours; months and years are refused, because their length varies.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     parse(text).map_err(str::to_owned)
 }
 
@@ -48,7 +48,7 @@ fn parse(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Converts a duration into the unit that ends the key's name. Returns `None` for a whole number, and for any other key.
-pub(crate) fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'static str>> {
+pub fn in_unit_of(key: &str, value: &str) -> Option<Result<String, &'static str>> {
     let (_, unit_ms, too_fine) = KEY_UNITS.iter().find(|(suffix, ..)| key.ends_with(suffix))?;
     let digits = value.trim().trim_start_matches(['-', '+']);
     // An unset variable is reported elsewhere.
