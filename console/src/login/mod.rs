@@ -105,8 +105,13 @@ impl Login {
     pub(crate) async fn authenticate(&self, headers: &HeaderMap, host: IpAddr) -> Result<User, LoginError> {
         let token = credentials::session_token(headers);
         let of_session = token.and_then(|token| self.sessions.lock().find(token, Instant::now()));
-        if let Some((token, credentials)) = token.zip(of_session) {
-            return match self.verifier.verify(&credentials, host).await {
+        if let Some((token, (credentials, version))) = token.zip(of_session) {
+            // A password that was changed and then changed back would pass the check.
+            let is_changed =
+                version.zip(self.verifier.password_version(&credentials)).is_some_and(|(old, new)| old != new);
+            let verified =
+                if is_changed { Err(LoginError::Rejected) } else { self.verifier.verify(&credentials, host).await };
+            return match verified {
                 Err(LoginError::Rejected) => {
                     self.sessions.lock().end(token);
                     Err(LoginError::Required)
@@ -121,9 +126,10 @@ impl Login {
     /// Checks a password with the cluster and returns the token of a new session.
     async fn start_session(&self, credentials: Credentials, host: IpAddr) -> Result<String, LoginError> {
         self.verifier.forget(&credentials, host);
+        let version = self.verifier.password_version(&credentials);
         let user = self.attempt(&credentials, host).await?;
         tracing::info!(user = user.name, %host, "a user logged in to the console");
-        self.sessions.lock().start(credentials, Instant::now()).ok_or(LoginError::Unavailable)
+        self.sessions.lock().start(credentials, version, Instant::now()).ok_or(LoginError::Unavailable)
     }
 
     /// Checks a request's Basic credentials, and returns a ticket with which a browser can start their session.

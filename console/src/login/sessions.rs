@@ -22,6 +22,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 struct Session {
     token: Digest,
     credentials: Credentials,
+    /// The version of the user's password at the login, if the broker runs in this process.
+    password_version: Option<u64>,
     started: Instant,
     used: Instant,
 }
@@ -37,7 +39,12 @@ pub(super) struct Sessions(Vec<Session>);
 
 impl Sessions {
     /// Starts a session, in place of the oldest one if a limit is reached. `None` if the system has no random numbers.
-    pub(super) fn start(&mut self, credentials: Credentials, now: Instant) -> Option<String> {
+    pub(super) fn start(
+        &mut self,
+        credentials: Credentials,
+        password_version: Option<u64>,
+        now: Instant,
+    ) -> Option<String> {
         let token = new_token()?;
         self.expire(now);
         let is_own = |session: &Session| session.credentials.username == credentials.username;
@@ -46,17 +53,18 @@ impl Sessions {
         } else if self.0.len() >= SESSIONS_MAX {
             self.0.remove(0);
         }
-        self.0.push(Session { token: digest(&SHA256, token.as_bytes()), credentials, started: now, used: now });
+        let hash = digest(&SHA256, token.as_bytes());
+        self.0.push(Session { token: hash, credentials, password_version, started: now, used: now });
         Some(token)
     }
 
-    /// The credentials of a session, which counts as used.
-    pub(super) fn find(&mut self, token: &str, now: Instant) -> Option<Credentials> {
+    /// The credentials and the password's version of a session, which counts as used.
+    pub(super) fn find(&mut self, token: &str, now: Instant) -> Option<(Credentials, Option<u64>)> {
         self.expire(now);
         let index = self.position(token)?;
         let session = &mut self.0[index];
         session.used = now;
-        Some(session.credentials.clone())
+        Some((session.credentials.clone(), session.password_version))
     }
 
     pub(super) fn end(&mut self, token: &str) {
@@ -80,7 +88,7 @@ mod tests {
     use super::*;
 
     fn start(sessions: &mut Sessions, name: &str, now: Instant) -> String {
-        sessions.start(Credentials { username: name.to_owned(), password: "secret".to_owned() }, now).unwrap()
+        sessions.start(Credentials { username: name.to_owned(), password: "secret".to_owned() }, None, now).unwrap()
     }
 
     #[test]
@@ -101,7 +109,7 @@ mod tests {
         let other = start(&mut sessions, "other", now);
         let tokens: Vec<String> = (0..2 * SESSIONS_MAX).map(|_| start(&mut sessions, "busy", now)).collect();
         assert_eq!(tokens.iter().filter(|token| sessions.find(token, now).is_some()).count(), SESSIONS_OF_USER_MAX);
-        assert_eq!(sessions.find(&other, now).unwrap().username, "other");
+        assert_eq!(sessions.find(&other, now).unwrap().0.username, "other");
         for number in 0..2 * SESSIONS_MAX {
             start(&mut sessions, &number.to_string(), now);
         }

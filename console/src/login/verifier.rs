@@ -32,9 +32,6 @@ const CHECKS_MAX: usize = 2;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest response during a check, which asks for no topics.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
-/// The bits of `Alter` and `Describe` in Kafka's `authorized_operations`.
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
 
 #[derive(Clone)]
 struct Rights {
@@ -106,6 +103,11 @@ impl Verifier {
         hmac::sign(self.key.as_ref()?, format!("{host}\0{username}\0{password}").as_bytes()).as_ref().try_into().ok()
     }
 
+    /// The version of a user's stored password, if the broker runs in this process.
+    pub(super) fn password_version(&self, credentials: &Credentials) -> Option<u64> {
+        self.watched.broker()?.password_version(&credentials.username)
+    }
+
     fn credentials_version(&self) -> Option<u64> {
         self.watched.broker()?.credentials_version()
     }
@@ -134,12 +136,13 @@ impl Verifier {
             _ => unavailable(&causes::text(&error)),
         })?;
         let operations = client.admin().cluster_operations().await;
-        let needs_acls =
-            !self.watched.has_broker() && operations.as_ref().is_ok_and(|bits| bits & (DESCRIBE | ALTER) != 0);
+        let may = |operation: AclOperation| operations.as_ref().is_ok_and(|bits| operation.is_among(*bits));
+        let (may_describe, may_alter) = (may(AclOperation::Describe), may(AclOperation::Alter));
+        let needs_acls = !self.watched.has_broker() && (may_describe || may_alter);
         let denied = if needs_acls { denied_topics(&client, name).await } else { DeniedTopics::default() };
         client.shutdown().await;
-        let operations = operations.map_err(|error| unavailable(&causes::text(&error)))?;
-        let rights = Rights::new(operations & DESCRIBE != 0, operations & ALTER != 0, denied);
+        operations.map_err(|error| unavailable(&causes::text(&error)))?;
+        let rights = Rights::new(may_describe, may_alter, denied);
         let mut accepted = self.accepted.lock();
         if accepted.len() == ACCEPTED_MAX {
             accepted.pop_front();

@@ -109,3 +109,18 @@ async fn parallel_logins_are_limited_only_if_they_fail() {
     assert!(failed.contains(&401) && failed.contains(&429), "{failed:?}");
     Arc::into_inner(scene).unwrap().stop().await;
 }
+
+#[tokio::test]
+async fn an_idle_session_ends_when_its_password_is_changed_and_changed_back() {
+    let scene = Secured::new(&[]).await;
+    let admin = scene.admin.admin();
+    let set = async |user, password| admin.set_scram_credential(user, ScramMechanism::Sha256, password, 4096).await;
+    set("bob", "first").await.unwrap();
+    let session = cookie(&log_in(&scene.console, "", "bob", "first").await);
+    set("carol", "another user's").await.unwrap();
+    assert_eq!(send(&scene.console, &session, "/api/overview", "").await.status, 200);
+    set("bob", "second").await.unwrap();
+    set("bob", "first").await.unwrap();
+    assert_eq!(send(&scene.console, &session, "/api/overview", "").await.status, 401);
+    scene.stop().await;
+}

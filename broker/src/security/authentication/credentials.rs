@@ -5,6 +5,7 @@
 //! restarts. Its form and iteration count imitate a real credential, because each admin client has its own.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -144,6 +145,12 @@ impl Credentials {
     /// A number that grows with every change.
     pub(crate) fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// A hash of a user's salts, which are new for each password that is set.
+    pub(crate) fn version_of(&self, user: &str) -> u64 {
+        let salts: Vec<Bytes> = self.of_user(user).into_iter().map(|(_, record)| record.salt).collect();
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(salts)
     }
 
     /// The credentials that a user has.
