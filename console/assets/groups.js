@@ -6,14 +6,14 @@ import { button, readOnly } from "./dialog.js";
 import { Table, Tiles, h, heading, href, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several, subscriptionOfGroup } from "./format.js";
 import { openResetForm } from "./offsets.js";
-import { pagedList } from "./paging.js";
+import { pagedList, pagedTable } from "./paging.js";
 import { fetchJson, refresh } from "./server.js";
 import { shareGroup } from "./sharegroup.js";
 
 const kinds = { Stable: "good", Empty: "", Dead: "bad" };
 
 // A subscription's group never has members.
-export const isAbandoned = ({ name, members, lag, uncommitted = 0 }) => members === 0 && lag + uncommitted > 0 && !subscriptionOfGroup(name);
+export const isAbandoned = ({ name, members, lag }) => members === 0 && lag > 0 && !subscriptionOfGroup(name);
 
 export const stateColumn = { title: "State", update: (cell, group) => {
   if (subscriptionOfGroup(group.name)) setChildren(cell, [tag("internal")]);
@@ -22,9 +22,12 @@ export const stateColumn = { title: "State", update: (cell, group) => {
 
 // The link opens a list, because the offset itself may be a transaction marker, or have been deleted.
 function nextRecord({ topic, partition, committed, startOffset, start, lag }) {
-  const offset = committed ?? startOffset ?? start;
-  if (!(lag > 0) && start == null) return h("span", {}, count(offset));
-  return h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${start == null ? count(offset) : "none"} →`);
+  const position = committed ?? startOffset;
+  const text = position == null ? "none" : count(position);
+  if (!(lag > 0)) return h("span", {}, text);
+  const offset = position == null || position < start ? start : position;
+  const anchor = h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${text} →`);
+  return h("span", {}, anchor, position != null && position < start && h("small", {}, `deleted up to ${count(start)}`));
 }
 
 export function groups(query, settings) {
@@ -76,7 +79,11 @@ function tablesFor(type) {
     type !== "classic" && { title: "Epoch", class: "number optional", text: (member) => count(member.epoch) },
     { title: "Member ID", class: "mono optional", text: (member) => member.instanceId ?? member.id },
   ].filter(Boolean), { key: (member) => member.id, label: "Members", empty: "The group has no active members." });
-  return { type, partitions, members };
+  return {
+    type,
+    partitions: pagedTable(partitions, "Search topics and consumers", (one) => `${one.topic}-${one.partition} ${one.readers.join(" ")}`),
+    members: pagedTable(members, "Search members", (member) => `${member.clientId} ${member.host} ${member.instanceId ?? member.id}`),
+  };
 }
 
 export function group(name, settings) {
@@ -85,17 +92,19 @@ export function group(name, settings) {
   let tables = tablesFor("classic");
   let topicNames = [];
   const reset = button("Reset offsets", () => openResetForm(name, topicNames));
-  reset.disabled = true;
+  reset.hidden = true;
   const subscription = subscriptionOfGroup(name);
-  reset.hidden = Boolean(subscription);
   const note = subscription && h("p", { class: "notice" }, "This internal group shows a subscription's lag and never has members. To preview a move of its offsets, run ", command(`pillion subscription reset ${quoted(subscription)} --all-topics --to start`));
   const [warning, share] = [h("p", { class: "notice", hidden: true }), shareGroup(name)];
   const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), note, warning, tiles.element, share.deliveries, h("div", { class: "charts" }, chart.element),
     h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element, share.settings);
   const own = [];
+  let samples = null;
 
   async function update() {
-    const [seen, samples] = await Promise.all([fetchJson("api/group", { name }), fetchJson("api/history")]);
+    const seen = await fetchJson("api/group", { name });
+    // The history needs the Describe permission on the cluster. It is read once, because this page then takes its own samples.
+    samples ??= settings.user?.isMonitor === false ? [] : await fetchJson("api/history");
     if (seen.type !== tables.type) {
       const before = tables;
       tables = tablesFor(seen.type);
@@ -105,25 +114,23 @@ export function group(name, settings) {
     for (const member of seen.members) {
       for (const partition of member.assigned) readers.set(partition, [...(readers.get(partition) ?? []), member.clientId]);
     }
-    const stored = seen.topics.flatMap((topic) => topic.partitions.map((one) => ({ ...one, topic: topic.name })));
-    const rows = [...stored, ...seen.uncommitted].map((one) => ({ ...one, readers: readers.get(`${one.topic}-${one.partition}`) ?? [] }));
-    const uncommitted = seen.uncommitted.reduce((sum, one) => sum + one.end - one.start, 0);
-    const lag = rows.reduce((sum, one) => sum + (one.lag ?? 0), 0);
+    const rows = seen.topics.flatMap((topic) => topic.partitions.map((one) => ({ ...one, topic: topic.name, readers: readers.get(`${topic.name}-${one.partition}`) ?? [] })));
+    const { lag, uncommitted } = seen;
     own.push([Date.now(), lag]);
     if (own.length > 1_000) own.shift();
     // A broker of its own remembers the last hour; of another cluster this page knows what it saw itself.
-    const kept = samples.filter((sample) => name in sample.groupLag && sample.atMs < own[0][0]);
+    const kept = samples.filter((sample) => Object.hasOwn(sample.groupLag, name) && sample.atMs < own[0][0]);
     chart.update([...kept.map((sample) => [sample.atMs, sample.groupLag[name]]), ...own]);
     topicNames = seen.topics.map((topic) => topic.name);
-    reset.disabled = topicNames.length === 0;
-    tables.partitions.update(rows);
-    tables.members.update(seen.members);
+    reset.hidden = Boolean(subscription) || !seen.mayReset || topicNames.length === 0;
+    await tables.partitions.update(rows);
+    await tables.members.update(seen.members);
     tiles.set("State", seen.state, [`${seen.type} group`, seen.protocol].filter(Boolean).join(", "), kinds[seen.state] ?? "");
     tiles.set("Members", count(seen.memberCount), seen.epoch === null ? "" : `epoch ${seen.epoch}, assignment epoch ${seen.assignmentEpoch}`);
-    tiles.set("Topics", count(seen.topics.length));
-    tiles.set("Lag", count(lag), uncommitted ? `and ${count(uncommitted)} in partitions without a commit` : "offsets, all partitions");
-    warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag, uncommitted });
-    setText(warning, `This group has a backlog of ${several(lag + uncommitted, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
+    tiles.set("Topics", count(seen.topicCount));
+    tiles.set("Lag", count(lag), uncommitted ? `including ${count(uncommitted)} in partitions without a commit` : "offsets, all partitions");
+    warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag });
+    setText(warning, `This group has a lag of ${several(lag, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
     if (seen.type === "share") await share.update();
   }
   return { title: name, element, update, every: 3_000 };

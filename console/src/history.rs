@@ -14,7 +14,7 @@ use serde::{Serialize, Serializer};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use crate::backlog::uncommitted_total;
+use crate::problems::SUBSCRIPTION_PREFIX;
 use crate::process;
 use crate::watched::Watched;
 
@@ -25,7 +25,7 @@ const SAMPLES_MAX: usize = 360;
 /// Groups whose lag is kept, the first by name.
 const GROUPS_MAX: usize = 50;
 /// Topics of a group that count towards its lag.
-const TOPICS_OF_GROUP: usize = 100;
+pub(crate) const TOPICS_OF_GROUP: usize = 1_000;
 /// The memory of a group's lag, apart from its name.
 const GROUP_BYTES: usize = 40;
 /// A snapshot of the broker's totals.
@@ -46,6 +46,8 @@ pub(crate) struct Sample {
     pub(crate) connections: u64,
     pub(crate) resident_bytes: u64,
     pub(crate) cpu_seconds: f64,
+    /// The lag of all groups except those of subscriptions.
+    pub(crate) consumer_lag: u64,
     /// Records each group is behind.
     #[serde(serialize_with = "as_map")]
     pub(crate) group_lag: Box<[(Box<str>, u64)]>,
@@ -65,21 +67,30 @@ pub(crate) struct GroupLag {
     state: &'static str,
     members: usize,
     lag: u64,
-    uncommitted: i64,
 }
 
 /// The first groups by name, up to a number and a size. It may block.
 pub(crate) fn first_groups(broker: &BrokerObserver, count: usize, mut bytes: usize) -> Vec<GroupLag> {
     let mut groups = Vec::new();
     broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
-        let uncommitted = uncommitted_total(broker, &group, TOPICS_OF_GROUP);
-        let GroupSnapshot { name, state, members, topics } = group;
+        let lag = group.lag();
+        let GroupSnapshot { name, state, members, .. } = group;
         let Some(left) = bytes.checked_sub(GROUP_BYTES + name.len()) else { return ControlFlow::Break(()) };
         bytes = left;
-        groups.push(GroupLag { name, state, members, lag: topics.iter().map(|topic| topic.lag).sum(), uncommitted });
+        groups.push(GroupLag { name, state, members, lag });
         if groups.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     groups
+}
+
+/// The lag of all groups except those of subscriptions. It may block.
+fn consumer_lag(broker: &BrokerObserver) -> u64 {
+    let mut lag = 0;
+    broker.visit_groups(&|name| !name.starts_with(SUBSCRIPTION_PREFIX), 0, TOPICS_OF_GROUP, &mut |group, _| {
+        lag += group.lag();
+        ControlFlow::Continue(())
+    });
+    lag
 }
 
 /// The records appended to the existing topics, except internal topics and the connectors' progress topics. It may block.
@@ -176,6 +187,7 @@ fn take(watched: &Watched, group_bytes: usize) -> Sample {
     }
     if let Some(broker) = watched.broker() {
         sample.produced_records = produced_records(&broker);
+        sample.consumer_lag = consumer_lag(&broker);
         let groups = first_groups(&broker, GROUPS_MAX, group_bytes);
         sample.group_lag = groups.iter().map(|group| (group.name.as_str().into(), group.lag)).collect();
     }

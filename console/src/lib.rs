@@ -17,7 +17,6 @@
 
 mod api;
 mod assets;
-mod backlog;
 mod changes;
 mod config;
 pub mod documents;

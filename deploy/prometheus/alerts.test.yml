@@ -16,11 +16,6 @@ tests:
       - { series: 'pillion_group_lag_records{group="self-assigned",topic="t"}', values: 1+1x20 1+1x20 1+1x20 }
       - { series: 'pillion_group_members{group="pillion-subscription-a"}', values: 0x60 }
       - { series: 'pillion_group_lag_records{group="pillion-subscription-a",topic="t"}', values: 7x60 }
-      - { series: 'pillion_group_members{group="one-commit"}', values: 0x60 }
-      - { series: 'pillion_group_lag_records{group="one-commit",topic="t"}', values: 0x60 }
-      - { series: 'pillion_group_uncommitted_records{group="one-commit",topic="t"}', values: 3+1x60 }
-      - { series: 'pillion_group_uncommitted_records{group="self-assigned",topic="t"}', values: 9x60 }
-      - { series: 'pillion_group_uncommitted_records{group="pillion-subscription-a",topic="t"}', values: 9x60 }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 29m
@@ -28,7 +23,6 @@ tests:
         eval_time: 60m
         exp_samples:
           - { labels: '{alertname="PillionGroupAbandoned",group="stopped"}', value: 1 }
-          - { labels: '{alertname="PillionGroupAbandoned",group="one-commit"}', value: 1 }
           - { labels: '{alertname="PillionGroupAbandoned",group="crashing"}', value: 1 }
   - name: Any code fires the alert of its severity
     interval: 1m

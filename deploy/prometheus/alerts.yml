@@ -143,11 +143,11 @@ groups:
       # A consumer that assigns its own partitions is no member, but its lag falls. A subscription has its own alerts.
       # The median ignores a member that joins only to crash.
       - alert: PillionGroupAbandoned
-        expr: (pillion_group_lag_records + pillion_group_uncommitted_records or pillion_group_lag_records) > 0 and resets(pillion_group_lag_records{group!~"pillion-subscription-.+"}[5m]) == 0 and ignoring (topic) quantile_over_time(0.5, pillion_group_members[10m]) == 0
+        expr: pillion_group_lag_records > 0 and resets(pillion_group_lag_records{group!~"pillion-subscription-.+"}[5m]) == 0 and ignoring (topic) quantile_over_time(0.5, pillion_group_members[10m]) == 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} has no members and a backlog of {{ $value }} offsets on {{ $labels.topic }}"
+          summary: "Group {{ $labels.group }} has no members and a lag of {{ $value }} offsets on {{ $labels.topic }}"
           description: "The backlog, which includes partitions without a committed offset, has not fallen for 30 minutes. Start the group's consumers, or delete the group if it is no longer used."
       - alert: PillionConnectorNotStreaming
         expr: sum by (instance, connector) (pillion_connector_state{state=~"streaming|standby"}) == 0 unless on (instance, connector) pillion_connector_suspended == 1

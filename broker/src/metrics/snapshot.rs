@@ -128,11 +128,19 @@ pub struct GroupSnapshot {
 pub struct GroupTopicSnapshot {
     /// The topic.
     pub topic: String,
-    /// Partitions it has committed an offset of.
-    pub partitions: usize,
-    /// Offsets between those and the high watermarks, added up. A partition counts 0 if only transaction markers and
-    /// aborted records are left.
+    /// The offsets that the group has yet to read, in all partitions. A partition counts from its committed offset, or
+    /// else from its start, and counts 0 if only transaction markers and aborted records are left.
     pub lag: u64,
+    /// The part of the lag that is in partitions without a committed offset.
+    pub uncommitted: u64,
+}
+
+impl GroupSnapshot {
+    /// The lag in all of its topics.
+    #[must_use]
+    pub fn lag(&self) -> u64 {
+        self.topics.iter().map(|topic| topic.lag).sum()
+    }
 }
 
 /// A disk.

@@ -16,10 +16,11 @@ impl Partition {
     }
 
     /// The lag of a consumer that has committed `offset`: 0 if only transaction markers and aborted records follow, and
-    /// otherwise the offsets up to the high watermark or, in the committed view, up to the last record.
+    /// otherwise the offsets up to the high watermark or, in the committed view, up to the last record. Offsets before
+    /// the log's start do not count.
     pub(crate) fn lag(&self, offset: i64) -> u64 {
         let state = self.state.lock();
-        let offsets = self.measured_end(&state).saturating_sub(offset).max(0).unsigned_abs();
+        let offsets = self.measured_end(&state).saturating_sub(offset.max(state.log.log_start_offset())).max(0).unsigned_abs();
         if state.log.has_records_from(offset) { offsets } else { 0 }
     }
 

@@ -11,6 +11,7 @@ mod share_groups;
 pub(crate) mod visibility;
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -187,6 +188,13 @@ impl BrokerObserver {
     pub fn credentials_version(&self) -> Option<u64> {
         Some(self.observed.state.upgrade()?.authentication.credentials.version())
     }
+
+    /// A number that changes whenever this user's stored password is set, even to an earlier one; `None` once the broker
+    /// has stopped.
+    #[must_use]
+    pub fn password_version(&self, user: &str) -> Option<u64> {
+        Some(self.observed.state.upgrade()?.authentication.credentials.version_of(user))
+    }
 }
 
 fn apis(state: &BrokerState) -> Vec<ApiSnapshot> {
@@ -280,20 +288,34 @@ fn group_snapshot(
     topics: &TopicsSnapshot,
     topics_max: usize,
 ) -> Option<GroupSnapshot> {
-    let seen =
-        shard.ask(|core, _| (core.member_count(&group.group_id), core.committed_by_topic(&group.group_id, topics_max)));
-    let (members, committed) = seen.ok()?;
+    let name = &group.group_id;
+    let seen = shard
+        .ask(|core, _| (core.member_count(name), core.member_topics(name), core.committed_by_topic(name, topics_max)));
+    let (members, subscribed, committed) = seen.ok()?;
     // The partitions are asked without the shard held.
-    let topic = |(topic, offsets): (Arc<str>, Vec<(i32, i64)>)| {
-        let held = topics.by_name(&topic);
-        let lag = |(index, offset): &(i32, i64)| {
-            held.and_then(|topic| topic.partition(*index)).map_or(0, |partition| partition.lag(*offset))
-        };
-        GroupTopicSnapshot { topic: topic.to_string(), partitions: offsets.len(), lag: offsets.iter().map(lag).sum() }
-    };
     let topics = match group.group_type {
-        GroupType::Share => share_groups::lag_by_topic(state, &group.group_id, topics_max),
-        GroupType::Classic | GroupType::Consumer => committed.into_iter().map(topic).collect(),
+        GroupType::Share => share_groups::lag_by_topic(state, name, topics_max),
+        GroupType::Classic | GroupType::Consumer => {
+            let mut read = BTreeMap::from_iter(committed);
+            for topic in subscribed.iter().flatten().filter_map(|topic| topics.by_name(topic)) {
+                read.entry(Arc::clone(&topic.name)).or_default();
+            }
+            read.iter().take(topics_max).map(|(topic, offsets)| lag_in_topic(topics, topic, offsets)).collect()
+        }
     };
-    Some(GroupSnapshot { name: group.group_id.to_string(), state: group.state, members, topics })
+    Some(GroupSnapshot { name: name.to_string(), state: group.state, members, topics })
+}
+
+/// A consumer group's lag in one topic. `committed` has its partitions and offsets, sorted by partition. The client's
+/// `lag` module computes the same figure through Kafka's protocol.
+fn lag_in_topic(topics: &TopicsSnapshot, name: &str, committed: &[(i32, i64)]) -> GroupTopicSnapshot {
+    let mut seen = GroupTopicSnapshot { topic: name.to_owned(), lag: 0, uncommitted: 0 };
+    for partition in topics.by_name(name).iter().flat_map(|topic| &topic.partitions) {
+        let found = committed.binary_search_by_key(&partition.index(), |(index, _)| *index).ok();
+        let offset = found.map(|at| committed[at].1).filter(|offset| *offset >= 0);
+        let lag = partition.lag(offset.unwrap_or(0));
+        seen.lag += lag;
+        seen.uncommitted += if offset.is_none() { lag } else { 0 };
+    }
+    seen
 }

@@ -84,6 +84,14 @@ coded! {
     }
 }
 
+impl AclOperation {
+    /// Whether a field of authorized operations (KIP-430) has this one. A cluster that does not report them may allow any.
+    #[must_use]
+    pub fn is_among(self, operations: i32) -> bool {
+        operations < 0 || operations & (1 << self as i32) != 0
+    }
+}
+
 coded! {
     /// Whether an ACL allows or denies. A denial takes precedence.
     AclPermission {

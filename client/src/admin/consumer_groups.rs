@@ -20,10 +20,8 @@ impl Admin {
     /// [`AdminError::Client`] when the coordinator did not answer.
     pub(super) async fn describe_consumer_group(&self, group_id: &str) -> Result<Option<GroupDescription>, AdminError> {
         const API: &str = "ConsumerGroupDescribe";
-        let request = ConsumerGroupDescribeRequest {
-            group_ids: vec![group_id.to_owned()],
-            ..ConsumerGroupDescribeRequest::default()
-        };
+        let request =
+            ConsumerGroupDescribeRequest { group_ids: vec![group_id.to_owned()], include_authorized_operations: true };
         let first = |groups: &[DescribedGroup]| groups.first().map_or(0, |group| group.error_code);
         let response = match self.ask_coordinator(group_id, |_| request.clone(), |answer| first(&answer.groups)).await {
             Err(AdminError::Client(ClientError::Connection(ConnectionError::UnsupportedApi { .. }))) => {
@@ -43,6 +41,7 @@ impl Admin {
             coordinator,
             members: described.members.into_iter().map(member).collect(),
             epochs: Some(GroupEpochs { group: described.group_epoch, assignment: described.assignment_epoch }),
+            operations: described.authorized_operations,
         }))
     }
 }

@@ -215,6 +215,8 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
     /// The epochs of a consumer (KIP-848) or share group; `None` for a classic one.
     pub epochs: Option<GroupEpochs>,
+    /// The operations that this client may perform on the group, for [`AclOperation::is_among`](super::AclOperation::is_among).
+    pub operations: i32,
 }
 
 /// Epochs of a group of the newer protocol. They differ while a new assignment is being made.

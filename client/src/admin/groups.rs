@@ -74,7 +74,7 @@ impl Admin {
 
     async fn describe_classic_group(&self, group_id: &str) -> Result<GroupDescription, AdminError> {
         const API: &str = "DescribeGroups";
-        let request = DescribeGroupsRequest { groups: vec![group_id.to_owned()], ..DescribeGroupsRequest::default() };
+        let request = DescribeGroupsRequest { groups: vec![group_id.to_owned()], include_authorized_operations: true };
         let first = |groups: &[DescribedGroup]| groups.first().map_or(0, |group| group.error_code);
         let response = self.ask_coordinator(group_id, |_| request.clone(), |answer| first(&answer.groups)).await?;
         let coordinator = self.client.coordinators.find(&self.client, CoordinatorKind::Group, group_id).await?.id;
@@ -89,6 +89,7 @@ impl Admin {
             coordinator,
             members: described.members.into_iter().map(member).collect(),
             epochs: None,
+            operations: described.authorized_operations,
         })
     }
 

@@ -59,7 +59,7 @@ impl Admin {
     pub(super) async fn describe_share_group(&self, group_id: &str) -> Result<Option<GroupDescription>, AdminError> {
         const API: &str = "ShareGroupDescribe";
         let request =
-            ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], include_authorized_operations: false };
+            ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], include_authorized_operations: true };
         let asked = self.ask_coordinator(
             group_id,
             |_| request.clone(),
@@ -83,6 +83,7 @@ impl Admin {
             coordinator: self.client.coordinators.find(&self.client, CoordinatorKind::Group, group_id).await?.id,
             members: described.members.into_iter().map(member).collect(),
             epochs: Some(GroupEpochs { group: described.group_epoch, assignment: described.assignment_epoch }),
+            operations: described.authorized_operations,
         }))
     }
 

@@ -26,6 +26,10 @@ impl ApiError {
         Self { status, reason: reason.into(), leader_host: None }
     }
 
+    pub(super) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(super) fn into_reason(self) -> String {
         self.reason
     }

@@ -1,6 +1,5 @@
 //! Topics: a list, and one of them.
 
-use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use axum::Extension;
@@ -8,7 +7,8 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::{BrokerObserver, TopicSnapshot, topic_settings};
 use pillion_cdc::SourceName;
-use pillion_client::{Client, ConfigEntry, ConfigResource, ConfigSource, Offset, TopicListing};
+use pillion_client::lag::offset_of;
+use pillion_client::{AclOperation, Client, ConfigEntry, ConfigResource, ConfigSource, Offset, TopicListing};
 use pillion_settings::Description;
 use pillion_settings::masking::urls;
 use pillion_trace_context::redact;
@@ -20,22 +20,19 @@ use super::rows::{Rows, respond};
 use super::{Api, Page, produce};
 use crate::memory::Reservation;
 
-/// Partitions shown of one topic.
-const PARTITIONS_MAX: usize = 1_000;
-
 /// Which topic.
 #[derive(Debug, Deserialize)]
 pub(super) struct Asked {
     name: String,
 }
 
-/// The kinds of topics or groups to list.
+/// The kinds of topics to list.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Shown {
     /// Omits those that pillion creates for itself.
     #[serde(default)]
-    pub(super) hide_internal: bool,
+    hide_internal: bool,
 }
 
 /// Whether the broker or a connector keeps its own state in this topic.
@@ -70,7 +67,9 @@ pub(super) async fn list(
             (total, rows)
         }
     };
-    Ok(page.respond(json!({}), total, "topics", rows))
+    // Another cluster does not report whether a user may create some topic.
+    let may_create = api.watched.broker().is_none_or(|broker| broker.may_create_topics());
+    Ok(page.respond(json!({ "mayCreate": may_create }), total, "topics", rows))
 }
 
 /// A page of the topics of the broker in this process, and the number of matches.
@@ -87,57 +86,70 @@ fn own_page(
     Ok((total.ok_or_else(ApiError::stopped)?, rows))
 }
 
-/// Answers `/api/topic`.
+/// Handles `/api/topic`. Its partitions are a paged list.
 pub(super) async fn describe(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
     Query(asked): Query<Asked>,
+    Query(page): Query<Page>,
 ) -> Result<Response, ApiError> {
     let names = std::slice::from_ref(&asked.name);
     let Some(mut topic) = api.cluster.get().await?.admin().describe_topics(names).await?.pop() else {
         return Err(ApiError::missing("the topic does not exist"));
     };
     let partition_count = topic.partitions.len();
-    topic.partitions.truncate(PARTITIONS_MAX);
-    topic.partitions.shrink_to_fit();
+    let matches = page.filter();
+    topic.partitions.retain(|one| matches(&one.partition.to_string()));
+    let total = topic.partitions.len();
+    let shown =
+        Vec::from_iter(std::mem::take(&mut topic.partitions).iter().skip(page.skip).take(page.limit()).cloned());
     let admin = api.cluster.for_known_topic(&asked.name, partition_count).await?.admin();
-    let (starts, ends) = tokio::try_join!(
+    let (starts, ends, operations) = tokio::try_join!(
         admin.list_offsets_seen(&asked.name, Offset::Earliest),
-        admin.list_offsets_seen(&asked.name, Offset::Latest)
+        admin.list_offsets_seen(&asked.name, Offset::Latest),
+        admin.topic_operations(&asked.name)
     )?;
-    let offsets: HashMap<i32, (Option<i64>, Option<i64>)> = starts
-        .iter()
-        .zip(&ends)
-        .take(PARTITIONS_MAX)
-        .map(|(start, end)| (start.partition, (start.offset, end.offset)))
-        .collect();
-    let partitions = topic.partitions.iter().map(|partition| {
-        let (start, end) = offsets.get(&partition.partition).copied().unwrap_or_default();
+    let partitions = shown.iter().map(|partition| {
         json!({
             "partition": partition.partition,
             "leader": partition.leader,
             "replicas": partition.replicas,
             "inSyncReplicas": partition.in_sync_replicas,
-            "start": start,
-            "end": end,
+            "start": offset_of(&starts, partition.partition),
+            "end": offset_of(&ends, partition.partition),
         })
     });
-    let configs = admin.describe_configs(vec![ConfigResource::Topic(asked.name.clone())]).await?.pop();
-    let configs = configs.and_then(|described| described.result.ok()).unwrap_or_default();
+    let may = |operation: AclOperation| operation.is_among(operations.unwrap_or_default());
+    // The broker counts each denial, and repeated ones raise an alert.
+    let mut configs = Vec::new();
+    if may(AclOperation::DescribeConfigs) {
+        let described = admin.describe_configs(vec![ConfigResource::Topic(asked.name.clone())]).await?.pop();
+        configs = described.map(|described| described.result).transpose()?.unwrap_or_default();
+    }
     let broker = api.watched.broker();
     let seen = memory.run_blocking(move || broker?.topic(&asked.name)).await?;
+    // Pillion's descriptions may not hold for another cluster.
+    let configs = configs.iter().map(|entry| config(entry, topic_settings().filter(|_| seen.is_some())));
+    let configs = Rows::new(memory.bytes() / 8).filled(configs);
+    let partitions = Rows::new(memory.bytes() / 8).filled(partitions).into_page();
     let members = json!({
         "name": topic.name,
         "id": topic.topic_id.to_string(),
         "isInternal": topic.is_internal,
         "isWritable": !produce::is_protected(&topic),
+        "may": {
+            "read": may(AclOperation::Read),
+            "write": may(AclOperation::Write),
+            "delete": may(AclOperation::Delete),
+            "describeConfigs": may(AclOperation::DescribeConfigs),
+            "alterConfigs": may(AclOperation::AlterConfigs),
+        },
         "partitionCount": partition_count,
+        "total": total,
+        "resume": page.resume(total, partitions.len()),
         "counted": seen.as_ref().map(counters),
     });
-    let rows = || Rows::new(memory.bytes() / 8);
-    // Pillion's descriptions may not hold for another cluster.
-    let configs = configs.iter().map(|entry| config(entry, topic_settings().filter(|_| seen.is_some())));
-    Ok(respond(members, [("partitions", rows().filled(partitions)), ("configs", rows().filled(configs))]))
+    Ok(respond(members, [("partitions", partitions), ("configs", configs)]))
 }
 
 /// A setting; a secret's value is never there.
@@ -150,15 +162,18 @@ pub(super) fn config(entry: &ConfigEntry, mut known: impl Iterator<Item = &'stat
         ConfigSource::Default => "default",
         ConfigSource::Other => "other",
     };
-    let value =
-        entry.value.as_deref().filter(|_| !entry.is_sensitive).map(|value| redact::text(&urls::in_value(value)));
     json!({
         "name": entry.name,
-        "value": value,
+        "value": shown_value(entry),
         "source": source,
         "isSensitive": entry.is_sensitive,
         "description": known.find(|known| known.name == entry.name).map(|known| known.documentation),
     })
+}
+
+/// A setting's value without secrets.
+pub(super) fn shown_value(entry: &ConfigEntry) -> Option<String> {
+    entry.value.as_deref().filter(|_| !entry.is_sensitive).map(|value| redact::text(&urls::in_value(value)))
 }
 
 fn counted_topic(seen: &TopicSnapshot) -> Value {

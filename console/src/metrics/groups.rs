@@ -1,22 +1,14 @@
 //! Consumer groups and share groups: type, members, and lag by topic.
 
-use std::sync::Arc;
-
 use pillion_broker::{BrokerSnapshot, ShareSnapshot};
 
 use super::declared;
 use crate::exposition::Exposition;
 
-/// The facts about a group that a snapshot lacks.
-pub(super) struct Details {
-    pub(super) group_type: &'static str,
-    pub(super) uncommitted: Vec<(Arc<str>, i64)>,
-}
-
-/// Writes the groups' numbers. `details` has an entry for each group.
-pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, details: &[Details]) {
+/// Writes the groups' numbers. `types` has an entry for each group.
+pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, types: &[&str]) {
     let mut info = exposition.family(declared::GROUP_INFO);
-    for (group, Details { group_type, .. }) in seen.groups.iter().zip(details) {
+    for (group, group_type) in seen.groups.iter().zip(types) {
         info.series(&[("group", &group.name), ("type", group_type)], 1);
     }
     let mut members = exposition.family(declared::GROUP_MEMBERS);
@@ -30,9 +22,9 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, details:
         }
     }
     let mut uncommitted = exposition.family(declared::GROUP_UNCOMMITTED_RECORDS);
-    for (group, details) in seen.groups.iter().zip(details) {
-        for (topic, offsets) in &details.uncommitted {
-            uncommitted.series(&[("group", &group.name), ("topic", topic)], *offsets);
+    for group in &seen.groups {
+        for topic in group.topics.iter().filter(|topic| topic.uncommitted > 0) {
+            uncommitted.series(&[("group", &group.name), ("topic", &topic.topic)], topic.uncommitted);
         }
     }
     exposition.single(declared::GROUPS_WITHOUT_SERIES, seen.group_count.saturating_sub(seen.groups.len()));

@@ -24,19 +24,18 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use pillion_broker::{BrokerObserver, BrokerSnapshot, SnapshotLimits};
+use pillion_broker::{BrokerObserver, BrokerSnapshot, GroupTopicSnapshot, SnapshotLimits};
 use pillion_trace_context::telemetry::dropped_log_lines;
 
-use crate::backlog::uncommitted;
 use crate::exposition::Exposition;
-use crate::history::TOTALS;
+use crate::history::{TOPICS_OF_GROUP, TOTALS};
 use crate::memory::Reservation;
 use crate::watched::Watched;
 
 pub(crate) use connectors::state_name;
 
 /// How many topics and groups have series of their own.
-const LIMITS: SnapshotLimits = SnapshotLimits { topics: 1_000, groups: 500, topics_of_group: 100 };
+const LIMITS: SnapshotLimits = SnapshotLimits { topics: 1_000, groups: 500, topics_of_group: TOPICS_OF_GROUP };
 /// The bytes set aside for the series that belong to no topic or group.
 const TOTALS_BYTES: usize = 96 << 10;
 /// The memory of a series apart from its labels' values: its line, and its share of the snapshot.
@@ -62,23 +61,23 @@ async fn respond(memory: &Reservation, scrape: impl FnOnce() -> String + Send + 
 }
 
 /// A snapshot with the first topics and groups whose series fit into `bytes`. Groups may take two fifths. The
-/// groups' details are returned in the same order.
-fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<groups::Details>)> {
+/// groups' types are returned in the same order.
+fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<&'static str>)> {
     let mut seen = broker.snapshot(TOTALS)?;
-    let (mut used, mut details) = (0, Vec::new());
+    let (mut used, mut types) = (0, Vec::new());
     broker.visit_typed_groups(&|_| true, 0, LIMITS.topics_of_group, &mut |group, _, group_type| {
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
-        let lags: usize = group.topics.iter().map(|topic| series + SERIES_BYTES + 2 * topic.topic.len()).sum();
-        let uncommitted = uncommitted(broker, &group, LIMITS.topics_of_group);
-        let backlogs: usize = uncommitted.iter().map(|(topic, _)| series + SERIES_BYTES + topic.len()).sum();
+        let of_topic = |topic: &GroupTopicSnapshot| series + SERIES_BYTES + 2 * topic.topic.len();
+        let lags: usize = group.topics.iter().map(of_topic).sum();
+        let backlogs: usize = group.topics.iter().filter(|topic| topic.uncommitted > 0).map(of_topic).sum();
         let after = used + 2 * series + group.name.len() + lags + backlogs;
         if after > bytes / 5 * 2 || seen.groups.len() == LIMITS.groups {
             return ControlFlow::Break(());
         }
         used = after;
         seen.groups.push(group);
-        details.push(groups::Details { group_type, uncommitted });
+        types.push(group_type);
         ControlFlow::Continue(())
     })?;
     broker.visit_topics(&|_| true, 0, &mut |topic| {
@@ -89,7 +88,7 @@ fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Ve
         seen.topics.push(topic);
         ControlFlow::Continue(())
     })?;
-    Some((seen, details))
+    Some((seen, types))
 }
 
 fn scrape(watched: &Watched, bytes: usize) -> String {
@@ -102,10 +101,10 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     problems::write(&mut exposition, watched);
     let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
     let bytes = bytes - subscriptions::write_types(&mut exposition, watched, bytes / 4);
-    if let Some((seen, details)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
+    if let Some((seen, group_types)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);
         topics::write(&mut exposition, &seen);
-        groups::write(&mut exposition, &seen, &details);
+        groups::write(&mut exposition, &seen, &group_types);
     }
     if let Some(broker) = watched.broker() {
         broker::write_damage(&mut exposition, &broker);

@@ -1,8 +1,6 @@
 //! Consumer groups (KIP-848) and share groups in the API and the metrics.
 
-use pillion_client::{
-    Acknowledgement, ConsumerConfig, GroupConfig, GroupProtocol, Polled, ProducerConfig, ProducerRecord, TopicPartition,
-};
+use pillion_client::{Acknowledgement, ConsumerConfig, GroupConfig, GroupProtocol, Polled, TopicPartition};
 use serde_json::json;
 
 use crate::scene::{PATIENCE, Scene, get};
@@ -46,9 +44,9 @@ async fn a_share_group_has_the_same_lag_everywhere_and_can_be_reset() {
     let remote = scene.remote_console().await;
     for console in [&scene.console, &remote] {
         assert_eq!(get(console, "/api/groups").await.json()["groups"][0]["type"], "share");
-        assert_eq!(get(console, "/api/topic/groups?name=jobs").await.json()["groups"][0]["lag"], 2);
+        assert_eq!(get(console, "/api/groups?topic=jobs").await.json()["groups"][0]["lag"], 2);
         let group = get(console, "/api/group?name=workers").await.json();
-        let expected = json!({ "partition": 0, "committed": null, "startOffset": 0, "end": 3, "lag": 2 });
+        let expected = json!({ "partition": 0, "committed": null, "startOffset": 0, "start": 0, "end": 3, "lag": 2 });
         assert_eq!((&group["topics"][0]["partitions"][0], &group["memberCount"]), (&expected, &json!(1)));
     }
     let first = json!({ "topic": "jobs", "partition": 0, "first": 0, "last": 0, "state": "acquired", "attempts": 1 });
@@ -70,35 +68,5 @@ async fn a_share_group_has_the_same_lag_everywhere_and_can_be_reset() {
     assert_eq!(scene.post("/api/group/reset-offsets", reset).await.status, 200);
     assert_eq!(scene.get("/api/groups").await.json()["groups"][0]["lag"], 0);
     remote.stop().await;
-    scene.stop().await;
-}
-
-#[tokio::test]
-async fn the_backlog_of_a_stopped_group_includes_partitions_without_a_commit() {
-    let scene = Scene::new(&[]).await;
-    scene.topic("orders", 3, &[]).await;
-    let producer = scene.client.producer(ProducerConfig::default());
-    for partition in [0, 2, 2] {
-        let record = ProducerRecord { topic: "orders".into(), partition: Some(partition), ..ProducerRecord::default() };
-        producer.send(record).await.unwrap().await.unwrap();
-    }
-    scene.commit("billing", "orders", 1).await;
-    let metrics = scene.get("/metrics").await.body;
-    for (name, offsets) in [("lag", 0), ("uncommitted", 2)] {
-        let series = format!("pillion_group_{name}_records{{group=\"billing\",topic=\"orders\"}} {offsets}\n");
-        assert!(metrics.contains(&series), "{series} is not in {metrics}");
-    }
-    for path in ["/api/groups", "/api/topic/groups?name=orders"] {
-        assert_eq!(scene.get(path).await.json()["groups"][0]["uncommitted"], 2, "{path}");
-    }
-    assert_eq!(scene.get("/api/overview").await.json()["broker"]["groups"][0]["uncommitted"], 2);
-
-    // This group's consumer is stuck on its first record.
-    let mut member = scene.client.group_consumer(GroupConfig::new("stuck", vec!["orders".to_owned()])).unwrap();
-    assert!(matches!(member.poll(PATIENCE).await.unwrap(), Polled::Assigned(_)));
-    let row = |partition, end| json!({ "topic": "orders", "partition": partition, "start": 0, "end": end });
-    assert_eq!(scene.get("/api/group?name=billing").await.json()["uncommitted"], json!([row(2, 2)]));
-    assert_eq!(scene.get("/api/group?name=stuck").await.json()["uncommitted"], json!([row(0, 1), row(2, 2)]));
-    member.close().await.unwrap();
     scene.stop().await;
 }

@@ -51,12 +51,17 @@ impl Access {
 
     /// Authorizes an idempotent producer: it needs Write on any topic (KIP-679), or IdempotentWrite on the cluster.
     pub(crate) fn authorize_idempotence(&self) -> Result<(), Denied> {
+        let may_write = self.is_allowed_on_some_topic(Operation::Write);
+        if may_write { Ok(()) } else { self.authorize(Operation::IdempotentWrite, Resource::Cluster) }
+    }
+
+    /// Whether there is a topic name for which the operation is allowed. A denial is neither logged nor counted.
+    pub(crate) fn is_allowed_on_some_topic(&self, operation: Operation) -> bool {
         // No pattern is empty, so only the wildcard and `allow.everyone.if.no.acl.found` decide about the empty name.
-        let may_write = self.is_allowed_quietly(Operation::Write, Resource::Topic(""))
+        self.is_allowed_quietly(operation, Resource::Topic(""))
             || self
                 .restricted()
-                .is_some_and(|(authorizer, subject)| authorizer.snapshot().allows_writing_some_topic(subject));
-        if may_write { Ok(()) } else { self.authorize(Operation::IdempotentWrite, Resource::Cluster) }
+                .is_some_and(|(authorizer, subject)| authorizer.snapshot().allows_on_some_topic(subject, operation))
     }
 
     /// The `authorized_operations` field of a response (KIP-430).

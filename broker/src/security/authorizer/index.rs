@@ -75,16 +75,14 @@ impl AclIndex {
         decision
     }
 
-    /// Whether an ACL allows writing to some topic, and no denial covers all that it allows. It scans the topics' ACLs.
-    pub(super) fn allows_writing_some_topic(&self, subject: Subject<'_>) -> bool {
+    /// Whether an ACL allows the operation on some topic, and no denial covers all that it allows. It scans the topics' ACLs.
+    pub(super) fn allows_on_some_topic(&self, subject: Subject<'_>, operation: Operation) -> bool {
         let (literal, prefixed) = (self.section(TOPIC, LITERAL), self.section(TOPIC, PREFIXED));
-        let denies =
-            |pattern: &[Arc<Entry>]| applying(pattern, subject, Operation::Write).any(|acl| acl.permission != ALLOW);
+        let denies = |pattern: &[Arc<Entry>]| applying(pattern, subject, operation).any(|acl| acl.permission != ALLOW);
         let denies_literal = |name: &str| denies(equal_range(literal, |acl| acl.name.as_str().cmp(name)));
         let is_usable = |entry: &Arc<Entry>| {
             let acl = &entry.acl;
-            let allows =
-                applying(std::slice::from_ref(entry), subject, Operation::Write).any(|acl| acl.permission == ALLOW);
+            let allows = applying(std::slice::from_ref(entry), subject, operation).any(|acl| acl.permission == ALLOW);
             let is_denied = || {
                 (acl.pattern_type == LITERAL && denies_literal(&acl.name))
                     || prefixes_of(prefixed, &acl.name).any(denies)

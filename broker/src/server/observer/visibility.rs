@@ -60,6 +60,13 @@ impl BrokerObserver {
         self.visibility.shows_group(name)
     }
 
+    /// Whether this observer's user may create a topic with some name.
+    #[must_use]
+    pub fn may_create_topics(&self) -> bool {
+        self.visibility.allows(Operation::Create, Resource::Cluster)
+            || self.visibility.0.as_ref().is_some_and(|access| access.is_allowed_on_some_topic(Operation::Create))
+    }
+
     /// Whether this observer's user may describe the cluster.
     #[must_use]
     pub fn may_describe_cluster(&self) -> bool {

@@ -20,7 +20,8 @@ Examples:
   pillion group describe billing audit --json
 
 LAG is 0 when the group has read every record. Otherwise it is END minus COMMITTED, a difference
-of offsets that includes transaction markers, aborted records and compacted records.
+of offsets that includes transaction markers, aborted records and compacted records. It counts
+from the partition's start if nothing is committed, or if the committed offset has been deleted.
 For a share group, every record before START is finished, and LAG counts the unfinished offsets
 from START to END.")]
 pub(super) struct Describe {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use pillion_client::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::lag::{PartitionLag, add_all_partitions, check_caught_up, stored_offsets, topics_read};
 use pillion_client::{Admin, Client, ErrorCode, GroupDescription, GroupMember, RecordCounter};
 
 /// The most groups whose lag one command queries. Each takes several requests.
@@ -17,7 +17,7 @@ pub(crate) struct GroupLag {
     pub(crate) kind: String,
     /// Whether its members cannot be described, as those of a streams group.
     pub(crate) are_members_hidden: bool,
-    /// In the order of topics and partitions: all that is committed or assigned.
+    /// In the order of topics and partitions: every partition of the topics that the group reads.
     pub(crate) partitions: Vec<PartitionLag>,
     /// The indexes of each partition's members. Only a share group has several.
     readers: BTreeMap<(String, i32), Vec<usize>>,
@@ -74,23 +74,24 @@ pub(super) async fn offsets_of(admin: &Admin, group_id: &str) -> Result<GroupLag
     if group.state == "Dead" && group.members.is_empty() && stored.is_empty() {
         bail!("group {group_id} does not exist; `pillion group list` lists the groups");
     }
-    let mut found: BTreeMap<_, _> = stored.into_iter().map(|one| ((one.topic.clone(), one.partition), one)).collect();
     let mut readers: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, member) in group.members.iter().enumerate() {
         for held in &member.assigned {
-            let (topic, partition) = (held.topic.clone(), held.partition);
-            readers.entry((topic.clone(), partition)).or_default().push(index);
-            found.entry((topic.clone(), partition)).or_insert(PartitionLag { topic, partition, ..Default::default() });
+            readers.entry((held.topic.clone(), held.partition)).or_default().push(index);
         }
     }
-    let mut partitions: Vec<PartitionLag> = found.into_values().collect();
-    for of_topic in partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
+    let mut partitions = Vec::new();
+    for (topic, mut of_topic) in topics_read(&group, stored) {
         // Listing the offsets of a deleted topic would wait for it to appear.
-        match admin.describe_topics(&[of_topic[0].topic.clone()]).await {
-            Ok(_) => add_log_ranges(admin, of_topic).await?,
+        match admin.describe_topics(std::slice::from_ref(&topic)).await {
+            Ok(described) => {
+                let count = described.first().map_or(0, |described| described.partitions.len());
+                add_all_partitions(admin, &group, &topic, count, &mut of_topic).await?;
+            }
             Err(error) if error.error_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error.into()),
         }
+        partitions.append(&mut of_topic);
     }
     let kind = if are_members_hidden { group.protocol.clone() } else { group.kind().to_owned() };
     Ok(GroupLag { group, kind, are_members_hidden, partitions, readers })
@@ -116,6 +117,7 @@ async fn described(admin: &Admin, group_id: &str) -> Result<(GroupDescription, b
         coordinator: listed.coordinator,
         members: Vec::new(),
         epochs: None,
+        operations: i32::MIN,
     };
     Ok((group, true))
 }
