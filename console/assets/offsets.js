@@ -2,13 +2,13 @@
 
 import { field, openForm } from "./dialog.js";
 import { Table, h } from "./dom.js";
-import { count } from "./format.js";
-import { post, refresh } from "./server.js";
+import { count, several } from "./format.js";
+import { Refusal, post, refresh } from "./server.js";
 
 export function openResetForm(group, topics) {
   const option = (value, text) => h("option", { value }, text);
   const topic = h("select", { name: "topic" }, topics.map((name) => option(name, name)));
-  const partition = h("input", { name: "partition", type: "number", min: "0", placeholder: "All partitions" });
+  const partition = h("input", { name: "partition", type: "number", min: "0", max: "2147483647", placeholder: "All partitions" });
   const to = h("select", { name: "to" }, option("earliest", "Earliest offset"), option("latest", "Latest offset"), option("offset", "Specific offset"), option("time", "Point in time"));
   const inputs = {
     offset: h("input", { name: "offset", type: "number", min: "0", value: "0", required: true }),
@@ -19,32 +19,52 @@ export function openResetForm(group, topics) {
     { title: "Current offset", class: "number", text: (one) => count(one.committed) },
     { title: "New offset", class: "number", text: (one) => count(one.offset) },
   ], { key: (one) => one.partition, label: "Preview", empty: "No preview is available." });
-  const send = (dryRun) => post("api/group/reset-offsets", {
+  // The request that the table previews, with the preview's rows.
+  let shown = null;
+  let latest = 0;
+  const wanted = () => ({
     group,
     topic: topic.value,
     partition: partition.value === "" ? null : Number(partition.value),
     to: { offset: { offset: Number(inputs.offset.value) }, time: { time: Date.parse(inputs.time.value) } }[to.value] ?? to.value,
-    dryRun,
   });
   const { form, report } = openForm({
     title: `Reset the offsets of ${group}`,
     content: [field("Topic", topic), field("Partition", partition), field("Reset to", to), field("Offset", inputs.offset), field("Local time", inputs.time), table.element],
     action: "Reset offsets",
     isDangerous: true,
-    async submit() {
-      await send(false);
+    async submit(send) {
+      if (!shown) {
+        await preview();
+        throw new Error("Nothing was reset, because there was no preview yet. Check it, and submit the form again.");
+      }
+      const done = await send("api/group/reset-offsets", shown).catch(async (error) => {
+        if (error instanceof Refusal) await preview().catch(() => {});
+        throw error;
+      });
       refresh();
+      return `Reset ${several(done.partitions.length, "partition")} of ${topic.value} to the new offsets.`;
     },
   });
-  let latest = 0;
+
   async function preview() {
-    for (const [name, input] of Object.entries(inputs)) input.parentElement.hidden = input.disabled = to.value !== name;
     const mine = ++latest;
-    const { partitions = [], error } = form.checkValidity() ? await send(true).catch((error) => ({ error })) : {};
+    const request = wanted();
+    shown = null;
+    table.update([]);
+    if (!form.checkValidity()) return;
+    const { partitions } = await post("api/group/reset-offsets", { ...request, dryRun: true });
     if (mine !== latest) return;
+    shown = { ...request, previewed: partitions };
     table.update(partitions);
-    report(error?.message ?? "", "bad");
   }
-  form.addEventListener("input", preview);
-  preview();
+
+  function edited() {
+    for (const [name, input] of Object.entries(inputs)) input.parentElement.hidden = input.disabled = to.value !== name;
+    const mine = latest + 1;
+    report("", "");
+    preview().catch((error) => mine === latest && report(error.message, "bad"));
+  }
+  form.addEventListener("input", edited);
+  edited();
 }

@@ -5,7 +5,8 @@ import { Table, breakable, h, heading, href, link, nameLink, stats, tag } from "
 import { bytes, count } from "./format.js";
 import { stateColumn } from "./groups.js";
 import { openProduceForm } from "./produce.js";
-import { fetchJson, post, refresh } from "./server.js";
+import { pagedList, pagedTable } from "./paging.js";
+import { fetchJson, refresh } from "./server.js";
 import { settingColumns } from "./settings.js";
 
 const TABS = { messages: "Records", consumers: "Consumers", partitions: "Partitions", configuration: "Configuration" };
@@ -16,15 +17,32 @@ export function topicPage(name, current, settings, ...content) {
   const tabs = Object.entries(TABS).map(([tab, text]) => h("a", { href: href("topic", name, tab), "aria-current": tab === current && "page" }, text));
   const element = h("div", {}, heading(title, { parent: link("Topics", "topics"), actions }), summary, h("div", { class: "tabs" }, tabs), content);
 
-  async function describe(signal) {
-    const topic = await fetchJson("api/topic", { name }, signal);
-    if (!actions.firstChild) {
-      if (topic.isInternal) title.append(" ", tag("internal"));
-      if (topic.configs.some((one) => one.name === "errors.deadletterqueue.group.enable" && one.value === "true")) actions.append(link("Dead letters", "topic", name, "dead-letters"));
-      if (!topic.isWritable) actions.append(readOnly("Internal and progress topics cannot be changed here"));
-      else if (!settings.allowWrites) actions.append(readOnly());
-      else actions.append(button("Delete topic", () => openDeleteForm(name), "danger"), button("Produce record", () => openProduceForm(name), "main"));
-    }
+  let offered = null;
+  let topic = null;
+
+  // Offers only the tabs and the changes that the user's permissions allow.
+  function offer() {
+    const { isInternal, isWritable, may } = topic;
+    const hasLetters = topic.configs.some((one) => one.name === "errors.deadletterqueue.group.enable" && one.value === "true");
+    const state = JSON.stringify([isWritable, may, hasLetters]);
+    if (state === offered) return;
+    if (offered == null && isInternal) title.append(" ", tag("internal"));
+    offered = state;
+    const isAllowed = { messages: may.read, configuration: may.describeConfigs };
+    Object.keys(TABS).forEach((tab, index) => { tabs[index].hidden = isAllowed[tab] === false; });
+    if (isAllowed[current] === false) location.replace(href("topic", name, "partitions"));
+    const changes = [
+      may.delete && button("Delete topic", () => openDeleteForm(topic), "danger"),
+      may.write && button("Produce record", () => openProduceForm(name), "main"),
+    ];
+    const shown = !isWritable ? [readOnly("Internal and progress topics cannot be changed here")] : settings.allowWrites ? changes : [readOnly()];
+    actions.replaceChildren(...[hasLetters && may.read && link("Dead letters", "topic", name, "dead-letters"), ...shown].filter(Boolean));
+  }
+
+  // `page` selects the partitions in the response.
+  async function describe(signal, page = { limit: 1 }) {
+    topic = await fetchJson("api/topic", { name, ...page }, signal);
+    offer();
     summary.replaceChildren(stats([
       ["Partitions", count(topic.partitionCount)],
       ["Size", topic.counted && bytes(topic.counted.logBytes)],
@@ -42,16 +60,16 @@ export function topicConsumers(name, settings) {
     stateColumn,
     { title: "Members", class: "number optional", text: (group) => count(group.members) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
-  ], { key: (group) => group.name, label: "Consumer groups", empty: "No consumer group has committed an offset in this topic." });
-  const note = h("p", { class: "more" });
-  const { element, describe } = topicPage(name, "consumers", settings, table.element, note);
-  async function update() {
-    await describe();
-    const { groups, unchecked } = await fetchJson("api/topic/groups", { name });
-    table.update(groups);
-    note.textContent = unchecked ? `The list may be incomplete: ${count(unchecked)} of the cluster's groups could not be checked.` : "";
-  }
-  return { title: name, element, update, every: 5_000 };
+  ], { key: (group) => group.name, label: "Consumer groups", empty: "" });
+  const list = pagedList({
+    path: "api/groups",
+    parameters: () => ({ topic: name }),
+    items: "groups",
+    search: "Search groups",
+    show: (rows, _, empty) => table.update(rows, empty ?? "No consumer group reads this topic."),
+  });
+  const { element, describe } = topicPage(name, "consumers", settings, h("div", { class: "bar" }, list.search), table.element, list.pager);
+  return { title: name, element, update: () => describe().then(list.update), every: 5_000 };
 }
 
 export function topicPartitions(name, settings) {
@@ -64,26 +82,33 @@ export function topicPartitions(name, settings) {
     { title: "Replicas", class: "number optional", text: (one) => one.replicas.join(", ") },
   ], { key: (one) => one.partition, label: "Partitions", empty: "The topic has no partitions." });
   const note = h("p", { class: "more" }, "A difference of offsets is not a record count: transaction markers, aborted records and compacted records take up offsets too.");
-  const { element, describe } = topicPage(name, "partitions", settings, table.element, note);
-  return { title: name, element, update: async () => table.update((await describe()).partitions), every: 5_000 };
+  const list = pagedList({
+    read: (page, signal) => describe(signal, page),
+    items: "partitions",
+    search: "Find a partition",
+    show: (rows, _, empty) => table.update(rows, empty),
+  });
+  const { element, describe } = topicPage(name, "partitions", settings, h("div", { class: "bar" }, list.search), table.element, list.pager, note);
+  return { title: name, element, update: list.update, every: 5_000 };
 }
 
 export function topicConfiguration(name, settings) {
   let topic = null;
-  const edit = (key) => button("Edit", () => openConfigForm(name, topic.configs.find((config) => config.name === key)));
+  const edit = (key) => button("Edit", () => openConfigForm(topic, topic.configs.find((config) => config.name === key)));
   const table = new Table([
     ...settingColumns,
-    { title: "", class: "number", node: (one) => settings.allowWrites && topic.isWritable && edit(one.name) },
+    { title: "", class: "number", node: (one) => settings.allowWrites && topic.isWritable && topic.may.alterConfigs && edit(one.name) },
   ], { key: (one) => one.name, label: "Configuration", empty: "The topic's configuration could not be read." });
-  const { element, describe } = topicPage(name, "configuration", settings, table.element);
+  const list = pagedTable(table, "Search settings", (one) => one.name);
+  const { element, describe } = topicPage(name, "configuration", settings, list.element);
   async function update() {
     topic = await describe();
-    table.update(topic.configs.toSorted((one, other) => (other.source === "topic") - (one.source === "topic")));
+    await list.update(topic.configs.toSorted((one, other) => (other.source === "topic") - (one.source === "topic")));
   }
   return { title: name, element, update, every: 5_000 };
 }
 
-function openConfigForm(name, config) {
+function openConfigForm({ name, id }, config) {
   const value = h("input", { type: "text", value: config.value ?? "", autocomplete: "off", spellcheck: "false" });
   const mode = h("select", { onchange: () => { value.disabled = mode.value === "default"; } },
     h("option", { value: "custom" }, "Set for this topic"), h("option", { value: "default" }, "Use the broker's default"));
@@ -91,23 +116,24 @@ function openConfigForm(name, config) {
     title: `Edit ${config.name}`,
     content: [field("Value", value), field("Source", mode)],
     action: "Save",
-    async submit() {
-      await post("api/topic/configure", { name, configs: { [config.name]: value.disabled ? null : value.value } });
+    async submit(send) {
+      const configs = { [config.name]: value.disabled ? null : value.value.trim() };
+      await send("api/topic/configure", { name, id, configs, seen: { [config.name]: config.value } });
       refresh();
     },
   });
 }
 
-function openDeleteForm(name) {
+function openDeleteForm({ name, id }) {
   const typed = h("input", { type: "text", required: true, autocomplete: "off", spellcheck: "false" });
   openForm({
     title: `Delete ${name}`,
     content: [h("p", {}, "This permanently deletes the topic and all of its records."), field("Type the topic's name to confirm", typed)],
     action: "Delete topic",
     isDangerous: true,
-    async submit() {
+    async submit(send) {
       if (typed.value !== name) throw new Error("The name does not match.");
-      await post("api/topic/delete", { name });
+      await send("api/topic/delete", { name, id });
       location.hash = "#/topics";
     },
   });

@@ -24,7 +24,7 @@ async function allTopics(filter, signal) {
     // A topic that was created meanwhile shifts the pages.
     for (const topic of page.topics) found.set(topic.name, topic);
   }
-  return { total: page.total, topics: [...found.values()] };
+  return { ...page, topics: [...found.values()] };
 }
 
 export function topics(query, settings) {
@@ -43,7 +43,9 @@ export function topics(query, settings) {
     } },
   ], { key: (topic) => topic.name, label: "Topics", empty: "" });
   const internal = h("input", { type: "checkbox", onchange: refresh });
-  const actions = settings.allowWrites ? button("Create topic", openCreateForm, "main") : readOnly();
+  const create = button("Create topic", openCreateForm, "main");
+  create.hidden = true;
+  const actions = settings.allowWrites ? create : readOnly();
   const sort = h("select", { name: "sort", "aria-label": "Sort by", onchange: refresh }, h("option", { value: "" }, "Sort by name"),
     Object.entries(ORDERS).map(([value, [title]]) => h("option", { value, selected: value === query.get("sort") }, `Sort by ${title.toLowerCase()}`)));
   const list = pagedList({ read, parameters: () => ({ hideInternal: !internal.checked, order: sort.value }), items: "rows", show, search: "Search topics" });
@@ -60,6 +62,7 @@ export function topics(query, settings) {
   async function read({ order, ...request }, signal) {
     const measure = ORDERS[order]?.[1];
     const seen = await (measure ? allTopics(request, signal) : fetchJson("api/topics", request, signal));
+    create.hidden = !seen.mayCreate;
     addRates(seen.topics);
     if (!measure) return { ...seen, rows: seen.topics, matches: seen.total };
     seen.topics.sort((one, other) => (measure(other) ?? 0) - (measure(one) ?? 0));
@@ -86,8 +89,8 @@ export function topics(query, settings) {
 
 function openCreateForm() {
   const name = h("input", { name: "name", type: "text", required: true, maxlength: "249", autocomplete: "off", spellcheck: "false" });
-  const partitions = h("input", { name: "partitions", type: "number", min: "1", placeholder: "Broker default" });
-  const configs = h("textarea", { name: "configs", rows: "3", placeholder: "retention.ms=86400000\ncleanup.policy=compact", spellcheck: "false" });
+  const partitions = h("input", { name: "partitions", type: "number", min: "1", max: "2147483647", placeholder: "Broker default" });
+  const configs = h("textarea", { name: "configs", rows: "3", placeholder: "retention.ms=7d\ncleanup.policy=compact", spellcheck: "false" });
   openForm({
     title: "Create topic",
     content: [field("Name", name), field("Partitions", partitions), field("Configuration (optional, one setting per line)", configs)],

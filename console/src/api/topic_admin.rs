@@ -8,12 +8,13 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use pillion_cdc::SourceName;
 use pillion_client::{Admin, AdminError, ConfigChange, ConfigOperation, ConfigResource, ErrorCode, NewTopic};
+use pillion_settings::duration::in_unit_of;
 use pillion_trace_context::redact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
-use super::{Api, Command, produce};
+use super::{Api, Command, produce, topics};
 
 /// The time that the broker may take to create or delete a topic.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -36,12 +37,19 @@ pub(super) struct Alteration {
     name: String,
     /// A null value restores the setting's default.
     configs: BTreeMap<String, Option<String>>,
+    /// The topic's id, as the user saw it.
+    id: Option<String>,
+    /// The values that the user saw. Nothing is changed if one of them differs now.
+    #[serde(default)]
+    seen: BTreeMap<String, Option<String>>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Deletion {
     name: String,
+    /// The topic's id, as the user saw it. A topic that has been created again under the same name is not deleted.
+    id: Option<String>,
 }
 
 /// Handles `POST /api/topic/create`.
@@ -52,7 +60,8 @@ pub(super) async fn create(State(api): State<Api>, Command(new): Command<Creatio
     if new.partitions.is_some_and(|partitions| partitions < 1) {
         return Err(ApiError::bad("the number of partitions must be at least 1"));
     }
-    let configs = new.configs.into_iter().collect();
+    let converted = new.configs.into_iter().map(|(name, value)| in_unit(&name, value).map(|value| (name, value)));
+    let configs = converted.collect::<Result<_, _>>()?;
     let topic = NewTopic { partitions: new.partitions.unwrap_or(-1), configs, ..NewTopic::new(&new.name) };
     let outcomes = api.cluster.get().await?.admin().create_topics(vec![topic], TIMEOUT).await?;
     outcomes.into_iter().try_for_each(|outcome| outcome.result).map_err(rejected)?;
@@ -63,14 +72,16 @@ pub(super) async fn create(State(api): State<Api>, Command(new): Command<Creatio
 /// Handles `POST /api/topic/configure`. Either all settings are changed, or none.
 pub(super) async fn configure(
     State(api): State<Api>,
-    Command(Alteration { name, configs }): Command<Alteration>,
+    Command(Alteration { name, configs, id, seen }): Command<Alteration>,
 ) -> Result<Json<Value>, ApiError> {
-    let change = |(name, value): (String, Option<String>)| ConfigChange {
-        name,
-        operation: value.map_or(ConfigOperation::Delete, ConfigOperation::Set),
-    };
-    let (resource, changes) = (ConfigResource::Topic(name.clone()), configs.into_iter().map(change).collect());
-    admin_for(&api, &name).await?.alter_configs_incremental(resource, changes).await.map_err(rejected)?;
+    let mut changes = Vec::new();
+    for (name, value) in configs {
+        let value = value.map(|value| in_unit(&name, value)).transpose()?;
+        changes.push(ConfigChange { name, operation: value.map_or(ConfigOperation::Delete, ConfigOperation::Set) });
+    }
+    let admin = admin_for(&api, &name, id).await?;
+    check_unchanged(&admin, &name, &seen).await?;
+    admin.alter_configs_incremental(ConfigResource::Topic(name.clone()), changes).await.map_err(rejected)?;
     tracing::info!(topic = name, "changed a topic's configuration from the console");
     Ok(Json(json!({ "name": name })))
 }
@@ -78,19 +89,49 @@ pub(super) async fn configure(
 /// Handles `POST /api/topic/delete`.
 pub(super) async fn delete(
     State(api): State<Api>,
-    Command(Deletion { name }): Command<Deletion>,
+    Command(Deletion { name, id }): Command<Deletion>,
 ) -> Result<Json<Value>, ApiError> {
-    let outcomes = admin_for(&api, &name).await?.delete_topics(vec![name.clone()], TIMEOUT).await?;
+    let outcomes = admin_for(&api, &name, id).await?.delete_topics(vec![name.clone()], TIMEOUT).await?;
     outcomes.into_iter().try_for_each(|outcome| outcome.result).map_err(rejected)?;
     tracing::info!(topic = name, "deleted a topic from the console");
     Ok(Json(json!({ "name": name })))
 }
 
-/// The admin client, if the topic exists and may be changed.
-async fn admin_for(api: &Api, topic: &str) -> Result<Admin, ApiError> {
+/// The admin client, if the topic exists, may be changed, and is still the one with this id.
+async fn admin_for(api: &Api, topic: &str, id: Option<String>) -> Result<Admin, ApiError> {
     let admin = api.cluster.get().await?.admin();
     let described = admin.describe_topics(&[topic.to_owned()]).await?;
-    if described.iter().any(produce::is_protected) { Err(protected()) } else { Ok(admin) }
+    if described.iter().any(produce::is_protected) {
+        return Err(protected());
+    }
+    if id.is_some_and(|id| described.iter().any(|topic| topic.topic_id.to_string() != id)) {
+        let reason = "nothing was changed, because the topic has been deleted and created again since you opened it";
+        return Err(ApiError::new(StatusCode::CONFLICT, reason));
+    }
+    Ok(admin)
+}
+
+/// Refuses if a setting no longer has the value that the user saw.
+async fn check_unchanged(admin: &Admin, topic: &str, seen: &BTreeMap<String, Option<String>>) -> Result<(), ApiError> {
+    if seen.is_empty() {
+        return Ok(());
+    }
+    for described in admin.describe_configs(vec![ConfigResource::Topic(topic.to_owned())]).await? {
+        for entry in described.result? {
+            let value = topics::shown_value(&entry);
+            if seen.get(&entry.name).is_some_and(|seen| *seen != value) {
+                let (name, value) = (entry.name, value.unwrap_or_default());
+                let reason = format!("nothing was changed, because {name} has meanwhile been set to {value:?}");
+                return Err(ApiError::new(StatusCode::CONFLICT, reason));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Converts a duration such as `7d` into the unit that ends the setting's name.
+fn in_unit(name: &str, value: String) -> Result<String, ApiError> {
+    in_unit_of(name, &value).unwrap_or(Ok(value)).map_err(|cause| ApiError::bad(format!("{name}: {cause}")))
 }
 
 fn protected() -> ApiError {

@@ -54,7 +54,9 @@ async fn every_change_needs_permission_and_the_consoles_own_origin() {
         let rebound = format!("POST {path} HTTP/1.1\r\nhost: other.example\r\nx-pillion-console: 1\r\n");
         assert_eq!(request(&scene.console, &rebound, "").await.status, 403, "{path}");
         assert_eq!(scene.get(path).await.status, 405, "{path}");
-        assert_eq!(scene.post(path, json!({ "name": "x".repeat(17_000) })).await.status, 413, "{path}");
+        // A reset carries its preview, so it has the larger limit of a produced record.
+        let too_large = if path.ends_with("reset-offsets") { 2 << 20 } else { 17_000 };
+        assert_eq!(scene.post(path, json!({ "name": "x".repeat(too_large) })).await.status, 413, "{path}");
     }
     for unchanged in [&read_only, &scene] {
         assert_eq!(unchanged.get("/api/topic?name=new").await.status, 404);
@@ -172,5 +174,52 @@ async fn a_pause_reaches_the_connector_and_is_reported() {
     assert_eq!(scene.post("/api/connector/resume", json!({ "name": "shop" })).await.status, 200);
     assert_eq!(shop.status.suspended_since_ms(), None);
     assert_eq!(scene.post("/api/connector/pause", json!({ "name": "missing" })).await.status, 404);
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_reset_commits_the_previewed_offsets_unless_the_group_has_moved() {
+    let scene = prepared(WRITES).await;
+    let mut reset = json!({ "group": "billing", "topic": "orders", "to": "latest", "dryRun": true });
+    reset["previewed"] = scene.post("/api/group/reset-offsets", reset.clone()).await.json()["partitions"].clone();
+    reset["dryRun"] = json!(false);
+    scene.produce("orders", "key", b"after the preview", &[]).await;
+    assert_eq!(scene.post("/api/group/reset-offsets", reset.clone()).await.status, 200);
+    assert_eq!(committed(&scene).await, 5);
+
+    scene.commit("billing", "orders", 6).await;
+    assert_eq!(scene.post("/api/group/reset-offsets", reset).await.status, 409);
+    assert_eq!(committed(&scene).await, 6);
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_topic_is_changed_or_deleted_only_as_the_user_saw_it() {
+    let scene = prepared(WRITES).await;
+    let id = scene.get("/api/topic?name=orders").await.json()["id"].clone();
+    let seen = setting(&scene, "orders", "retention.ms").await[0].clone();
+    for (value, status) in [("1d", 200), ("2d", 409)] {
+        let change =
+            json!({ "name": "orders", "configs": { "retention.ms": value }, "seen": { "retention.ms": seen } });
+        assert_eq!(scene.post("/api/topic/configure", change).await.status, status);
+    }
+    assert_eq!(setting(&scene, "orders", "retention.ms").await, json!(["86400000", "topic"]));
+
+    let deletion = json!({ "name": "orders", "id": id });
+    assert_eq!(scene.post("/api/topic/delete", deletion.clone()).await.status, 200);
+    let creation = json!({ "name": "orders", "configs": { "retention.ms": "7d" } });
+    assert_eq!(scene.post("/api/topic/create", creation).await.status, 200);
+    assert_eq!(scene.post("/api/topic/delete", deletion).await.status, 409);
+    assert_eq!(setting(&scene, "orders", "retention.ms").await, json!(["604800000", "topic"]));
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_value_of_the_wrong_kind_is_explained_without_the_names_of_types() {
+    let scene = prepared(WRITES).await;
+    let refused = scene.post("/api/topic/create", json!({ "name": "new", "partitions": 1_i64 << 40 })).await;
+    assert_eq!(refused.json()["error"], "the value of `partitions` must be a whole number of at most 2147483647");
+    let refused = scene.get("/api/topics?limit=many").await;
+    assert_eq!(refused.json()["error"], "the value of `limit` must be a whole number");
     scene.stop().await;
 }
