@@ -8,8 +8,9 @@ import { h, heading, href, setText } from "./dom.js";
 import { isRetried, showFreshness } from "./freshness.js";
 import { group, groups } from "./groups.js";
 import { login, redeemTicket, showUser } from "./login.js";
-import { message, messages } from "./messages.js";
+import { messages } from "./messages.js";
 import { overview } from "./overview.js";
+import { message } from "./record.js";
 import { replicas } from "./replicas.js";
 import { saga, sagas } from "./sagas.js";
 import { Refusal, Unreachable, fetchJson, probe } from "./server.js";
@@ -204,7 +205,7 @@ function press(event) {
     lookup.term.select();
   } else if (event.key === "?") {
     keys.showModal();
-  } else if (places[event.key]) {
+  } else if (places[event.key] && !document.querySelector(`nav a[href="${places[event.key]}"]`).hidden) {
     location.hash = places[event.key];
   }
 }

@@ -2,6 +2,7 @@
 
 import { Table, Tiles, breakable, facts, h, heading, tag } from "./dom.js";
 import { bytes, count, duration, quantile, time } from "./format.js";
+import { pagedTable } from "./paging.js";
 import { fetchJson } from "./server.js";
 import { settingColumns } from "./settings.js";
 
@@ -15,36 +16,30 @@ export function broker() {
     { title: "p50", class: "number nowrap", text: (api) => duration(quantile(api.buckets, 0.5)) },
     { title: "p99", class: "number nowrap", text: (api) => duration(quantile(api.buckets, 0.99)) },
   ], { key: (api) => api.name, label: "Requests by API", empty: "This process runs no broker, so there are no request statistics." });
-  const search = h("input", { type: "search", placeholder: "Search settings", "aria-label": "Search settings", autocomplete: "off" });
-  const settings = new Table(settingColumns, { key: (one) => one.name, label: "Settings", empty: "No setting matches." });
+  const settings = pagedTable(new Table(settingColumns, { key: (one) => one.name, label: "Settings", empty: "The settings require the DescribeConfigs permission on the cluster." }), "Search settings", (one) => one.name);
   const warnings = new Table([
     { title: "Time", class: "nowrap optional", text: (one) => time(one.atMs) },
     { title: "", node: (one) => tag(one.isError ? "error" : "warning", one.isError ? "bad" : "warn") },
     { title: "Message", text: (one) => one.text },
     { title: "Logger", class: "mono optional", node: (one) => breakable(one.target) },
   ], { key: (one) => `${one.atMs} ${one.text}`, label: "Recent warnings", empty: "No warnings have been logged since startup." });
-  let seen = null;
-  const filter = () => {
-    const wanted = search.value.toLowerCase();
-    settings.update((seen?.configs ?? []).filter((one) => one.name.includes(wanted)), seen?.configs.length === 0 && "The settings require the DescribeConfigs permission on the cluster.");
-  };
-  search.addEventListener("input", filter);
+  const log = pagedTable(warnings, "Search warnings", (one) => `${one.text} ${one.target}`);
   const element = h("div", {}, heading("Broker"), tiles.element,
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Cluster"), cluster),
       h("section", {}, h("h2", {}, "Requests since startup"), apis.element, h("p", { class: "more" }, "Latency includes the time that Fetch waits for records and that Produce waits for the disk."))),
-    h("h2", {}, "Recent warnings"), warnings.element, h("h2", {}, "Settings"), h("div", { class: "bar" }, search), settings.element);
+    h("h2", {}, "Recent warnings"), log.element, h("h2", {}, "Settings"), settings.element);
 
   async function update() {
-    seen = await fetchJson("api/broker");
+    const seen = await fetchJson("api/broker");
     const own = seen.counted;
     cluster.replaceChildren(facts([
       ["Cluster ID", seen.clusterId], ["Controller", seen.controller == null ? "unknown" : String(seen.controller)],
       ...seen.brokers.map((one) => [`Broker ${one.id}`, `${one.host}:${one.port}`]),
     ]));
     apis.update([...(own?.apis ?? [])].sort((one, other) => other.count - one.count));
-    filter();
-    warnings.update(seen.warnings, seen.warningsHidden && "Seeing the log requires the Alter permission on the cluster, and that no ACL denies you a topic.");
+    await settings.update(seen.configs);
+    await log.update(seen.warnings, seen.warningsHidden ? "Seeing the log requires the Alter permission on the cluster, and that no ACL denies you a topic." : undefined);
     if (seen.process) {
       tiles.set("Memory", bytes(seen.process.residentBytes), `${count(seen.process.threads)} threads`);
       tiles.set("Uptime", duration((Date.now() - seen.process.startedMs) / 1000));

@@ -90,15 +90,15 @@ export function facts(pairs) {
 }
 
 // Columns: { title, hint, text(row), node(row), class }. A node is made with its row; a text is set whenever it changes.
-// With `details(row)`, a click on a row shows that element under it.
+// With `details(row)`, a click on a row shows that element under it. With `hasLiveDetails`, it follows the row's changes.
 export class Table {
-  constructor(columns, { key, empty, label, details }) {
-    Object.assign(this, { columns, key, details, rows: new Map(), highlightsNewRows: false });
+  constructor(columns, { key, empty, label, details, hasLiveDetails }) {
+    Object.assign(this, { columns, key, details, hasLiveDetails, rows: new Map(), highlightsNewRows: false });
     this.body = h("tbody");
     const head = h("tr", {}, details && h("th", { class: "toggle", "aria-label": "Details" }), columns.map((column) => h("th", { class: column.class, scope: "col", title: column.hint }, column.title)));
     this.frame = h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label }, h("table", {}, h("thead", {}, head), this.body));
     this.empty = h("p", { class: "empty" }, empty);
-    this.element = h("div", {}, this.frame, this.empty);
+    this.element = h("div", {}, this.frame, this.empty, columns.some((column) => column.class?.includes("optional")) && columnSwitch(this.frame));
     this.frame.hidden = this.empty.hidden = true;
   }
 
@@ -110,8 +110,10 @@ export class Table {
     for (const row of rows) {
       const key = this.key(row);
       const known = this.rows.get(key) ?? this.make(row);
+      if (known.details && JSON.stringify(row) !== JSON.stringify(known.row)) this.updateDetails(known.details.firstChild, row);
       known.row = row;
       kept.set(key, known);
+      if (this.hasLiveDetails && known.details) setChildren(known.details.firstChild, this.details(row).filter(Boolean));
       known.cells.forEach((cell, index) => {
         const { text, update } = this.columns[index];
         if (text) setText(cell, text(row) ?? "–");
@@ -120,6 +122,10 @@ export class Table {
     }
     arrange(this.body, [...kept.values()].flatMap((known) => [known.element, known.details]).filter(Boolean));
     this.rows = kept;
+  }
+
+  updateDetails(cell, row) {
+    if (!isSelected(cell)) setChildren(cell, [...h("div", {}, this.details(row)).childNodes]);
   }
 
   make(row) {
@@ -143,6 +149,13 @@ export class Table {
       if (isOpen) known.element.after(known.details);
     });
   }
+}
+
+// A phone omits the optional columns until this button shows them, in a table that scrolls sideways.
+function columnSwitch(frame) {
+  const onclick = () => button.setAttribute("aria-pressed", String(frame.classList.toggle("all-columns")));
+  const button = h("button", { type: "button", class: "quiet column-switch", "aria-pressed": "false", onclick }, "All columns");
+  return button;
 }
 
 export class Tiles {

@@ -29,13 +29,14 @@ export function overview() {
     { title: "Members", class: "number", update: (cell, group) => setChildren(cell, [isAbandoned(group) ? tag("none", "warn") : h("span", {}, count(group.members))]) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups by lag", empty: "" });
+  const allGroups = h("p", { class: "more" }, link("Show all groups", "groups"));
   const connectors = connectorTable();
   const subscriptions = subscriptionTable();
   const backups = new Tiles(["Last backup", "Backup size", "WAL kept for restore"]);
   const sections = {
     subscriptions: section("Subscriptions", subscriptions.element),
     connectors: section("Connectors", connectors.element),
-    groups: section("Consumer groups by lag", groups.element),
+    groups: section("Consumer groups by lag", groups.element, allGroups),
     backups: section("Backups", backups.element),
     broker: section("Broker", tiles.element, h("div", { class: "charts pairs" }, records.element, traffic.element, wal.element, behind.element)),
   };
@@ -49,6 +50,7 @@ export function overview() {
     const consumers = all.filter((group) => !subscriptionOfGroup(group.name));
     sections.groups.hidden = consumers.length === 0;
     behind.element.hidden = consumers.length === 0;
+    allGroups.hidden = consumers.length <= GROUPS_MAX;
     groups.update(consumers.sort((one, other) => other.lag - one.lag).slice(0, GROUPS_MAX));
   }
 
@@ -69,7 +71,7 @@ export function overview() {
     const live = [...samples.filter((sample) => sample.atMs < own[0].atMs), ...own];
     records.update(rates(live, (sample) => sample.producedRecords));
     traffic.update(rates(live, (sample) => sample.appendedBytes, (sample) => sample.fetchedBytes));
-    behind.update(live.map((sample) => [sample.atMs, consumerLag(sample)]));
+    behind.update(samples.map((sample) => [sample.atMs, sample.consumerLag]));
     wal.element.hidden = seen.connectors.length === 0;
     wal.update(live.map((sample) => [sample.atMs, sum(Object.values(sample.connectors).map((one) => one.retainedBytes))]));
     sections.connectors.hidden = seen.connectors.length === 0;
@@ -81,8 +83,6 @@ export function overview() {
   }
   return { title: "Overview", element, update, every: 2_000 };
 }
-
-const consumerLag = (sample) => sum(Object.entries(sample.groupLag).filter(([name]) => !subscriptionOfGroup(name)).map(([, lag]) => lag));
 
 function showBackups(tiles, backups, nowMs) {
   const age = nowMs - backups.newestMs;
@@ -124,7 +124,6 @@ function sampleOf({ nowMs, broker, connectors, process }) {
     appendedBytes: broker?.appendedBytes ?? 0,
     fetchedBytes: broker?.fetchedBytes ?? 0,
     residentBytes: process?.residentBytes ?? 0,
-    groupLag: Object.fromEntries((broker?.groups ?? []).map((group) => [group.name, group.lag])),
     connectors: Object.fromEntries(connectors.map((one) => [one.name, one])),
   };
 }

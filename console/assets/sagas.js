@@ -2,6 +2,7 @@
 
 import { Table, Tiles, facts, h, heading, link, setText, tag } from "./dom.js";
 import { count, duration, several, time } from "./format.js";
+import { pagedTable } from "./paging.js";
 import { fetchJson } from "./server.js";
 import { traceLink } from "./traces.js";
 
@@ -51,12 +52,13 @@ export function sagas(query, settings) {
     { title: "Trace", class: "nowrap optional", node: (saga) => traceLink(saga.traceId, settings, 8) },
   ], { key: (saga) => saga.orderId, label: `${name} sagas`, empty: "" });
   const more = h("p", { class: "more" });
-  const element = h("div", {}, heading("Sagas"), tabs, bar, table.element, more);
+  const list = pagedTable(table, "Search this list", (saga) => `${saga.orderId} ${saga.reason ?? ""}`);
+  const element = h("div", {}, heading("Sagas"), tabs, bar, list.element, more);
 
   async function update() {
     const seen = await fetchJson("api/sagas", { state });
     tabs.hidden = bar.hidden = more.hidden = seen.url == null;
-    table.update(seen.sagas, seen.url == null ? unset() : none);
+    await list.update(seen.sagas, seen.url == null ? unset() : none);
     setText(total, several(seen.sagas.length, "saga"));
     setText(more, `Source: ${seen.url}. The service may limit the length of the list.`);
   }

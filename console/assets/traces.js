@@ -3,10 +3,10 @@
 import { Axes, axisMaximum } from "./chart.js";
 import { facts, h, heading, href, outside, setChildren, setText, tag } from "./dom.js";
 import { clock, count, microseconds, several } from "./format.js";
-import { fetchJson, refresh } from "./server.js";
+import { pagedList } from "./paging.js";
+import { refresh } from "./server.js";
 import { serviceChips } from "./services.js";
 
-const SHOWN = 100;
 const EVENTS_SHOWN = 4;
 
 // A link to a trace in the viewer that ui.trace.url names, or else in this console.
@@ -26,13 +26,12 @@ export function traces(query) {
   const list = h("ol", { class: "traces card", hidden: true });
   const empty = h("p", { class: "empty", hidden: true });
   const advice = h("div", { class: "notice", hidden: true });
-  const element = h("div", {}, heading("Traces"), advice, filters.element, figure, list, empty);
-  let [latest, shown] = [0, ""];
+  const pages = pagedList({ path: "api/traces", parameters: filters.values, items: "traces", show });
+  const element = h("div", {}, heading("Traces"), advice, filters.element, figure, list, empty, pages.pager);
+  let shown = "";
 
-  async function update() {
-    const mine = ++latest;
-    const found = await fetchJson("api/traces", { ...filters.values(), limit: SHOWN });
-    if (mine !== latest || shown === (shown = JSON.stringify(found))) return;
+  function show(_, found) {
+    if (shown === (shown = JSON.stringify(found))) return;
     advice.hidden = !found.advice;
     if (found.advice) setChildren(advice, [h("p", {}, found.advice.summary), facts(found.advice.fixes)]);
     filters.element.hidden = found.endpoint == null;
@@ -40,14 +39,14 @@ export function traces(query) {
     figure.hidden = list.hidden = found.traces.length === 0;
     empty.hidden = !list.hidden;
     if (list.hidden) return empty.replaceChildren(...explanation(found));
-    setText(total, `${found.total > found.traces.length ? `First ${found.traces.length} of ` : ""}${several(found.total, "matching trace")} · ${count(found.stored)} stored`);
+    setText(total, `${found.total > found.traces.length ? `${found.traces.length} of ` : ""}${several(found.total, "matching trace")} · ${count(found.stored)} stored`);
     plot(axes, found.traces);
     const longest = Math.max(1, ...found.traces.map((trace) => trace.durationUs));
     const focused = list.contains(document.activeElement) && document.activeElement.hash;
     list.replaceChildren(...found.traces.map((trace) => listItem(trace, longest)));
     if (focused) list.querySelector(`a[href="${focused}"]`)?.focus({ preventScroll: true });
   }
-  return { title: "Traces", element, update, every: 2_000 };
+  return { title: "Traces", element, update: pages.update, every: 2_000 };
 }
 
 function explanation({ endpoint, stored }) {
