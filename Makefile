@@ -302,11 +302,11 @@ trace-tests: ## Read the traces of the demo and of examples/polyglot-saga back f
 	$(call with,jaeger) python3 -B tests/tracing/without_code.py $(BUILD)/debug/pillion
 	$(call with,jaeger) python3 -B tests/tracing/polyglot_saga.py $(BUILD)/debug/pillion
 
-browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium and psql; ONLY=name of a check, PICTURES=directory
+browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, psql, Java and Maven; ONLY=name of a check, CLUSTERS=own, PICTURES=directory
 	$(build-debug)
 	python3 -m venv $(BUILD)/browser
 	$(BROWSER_PYTHON) -m pip install --quiet --requirement tests/browser/requirements.txt
-	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
+	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY)) $(if $(CLUSTERS),--clusters $(CLUSTERS))
 	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
 	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))
 

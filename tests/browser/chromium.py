@@ -89,6 +89,10 @@ class Chromium:
         self.lost_responses.append((method, path))
         await self.intercept()
 
+    def expect(self, text):
+        """Accepts the logged errors that contain the text, such as a status that the check has caused."""
+        self.errors[:] = [error for error in self.errors if text not in error]
+
     async def intercept(self):
         patterns = [{"urlPattern": f"*{path}*", "requestStage": "Response"} for _, path in self.lost_responses]
         patterns += [{"urlPattern": "*.js"}] if self.scripts else []

@@ -37,8 +37,8 @@ async def check_a_topic_opens_on_its_messages_and_tails_them(browser, program, p
         await sound(browser, pillion.url)
 
 
-async def check_a_topic_lists_its_groups_and_offers_no_changes_when_read_only(browser, program, pictures):
-    async with Pillion(program) as pillion:
+async def check_a_topic_lists_its_groups_and_offers_no_changes_when_read_only(browser, cluster, pictures):
+    async with cluster() as pillion:
         pillion.run("produce", "orders", given="1\n2\n3\n")
         pillion.run("consume", "orders", "--group", "billing", "-n", "1")
         for page in pages(browser, pillion.url, pictures):
@@ -50,11 +50,11 @@ async def check_a_topic_lists_its_groups_and_offers_no_changes_when_read_only(br
             for view in ["topics", "topic/orders/configuration", "group/billing"]:
                 await page.open(view)
                 await page.shows("Read-only")
-                assert await page.texts("main button") == [], view
+                assert await page.texts("main button:not(.column-switch)") == [], view
 
 
-async def check_a_topic_is_created_configured_and_deleted(browser, program, pictures):
-    async with Pillion(program, "broker", *WRITES) as pillion:
+async def check_a_topic_is_created_configured_and_deleted(browser, cluster, pictures):
+    async with cluster(*WRITES) as pillion:
         for page in pages(browser, pillion.url, pictures):
             await page.open("topics")
             await page.click("Create topic")
@@ -87,8 +87,8 @@ async def check_a_topic_is_created_configured_and_deleted(browser, program, pict
             assert "orders" not in pillion.run("topic", "list")
 
 
-async def check_offsets_are_previewed_and_reset(browser, program, pictures):
-    async with Pillion(program, "broker", *WRITES) as pillion:
+async def check_offsets_are_previewed_and_reset(browser, cluster, pictures):
+    async with cluster(*WRITES) as pillion:
         pillion.run("topic", "create", "orders", "--partitions", "1")
         pillion.run("produce", "orders", given="a\nb\nc\nd\n")
         pillion.run("consume", "orders", "--group", "billing", "-n", "4")
@@ -100,7 +100,7 @@ async def check_offsets_are_previewed_and_reset(browser, program, pictures):
             await page.shows("2", "dialog td:last-child")
             await page.fits("reset-offsets")
             await page.click("Reset offsets")
-            await page.has(0, "dialog")
+            await page.click("Close")
             await page.shows("2", ".tile:last-child b")
             await page.fits("group")
             assert pillion.run("consume", "orders", "--group", "billing", "-n", "2").split() == ["c", "d"]

@@ -19,22 +19,22 @@ class Pillion:
 
     def __init__(self, program, command="broker", *arguments):
         self.program, self.command, self.arguments = program, command, arguments
+        self.address = None
 
     async def __aenter__(self):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="pillion-console-"))
         # PostgreSQL runs as another account where this one is root.
         self.directory.chmod(0o755)
         self.log = open(self.directory / "log", "wb")
-        command = [
-            self.program, self.command, "--data-dir", str(self.directory / "data"), "--listen", "PLAINTEXT://127.0.0.1:0",
-            "--set", "ui.listen=127.0.0.1:0", *self.arguments,
-        ]
+        broker = [] if self.command == "cdc" else ["--data-dir", str(self.directory / "data"), "--listen", "PLAINTEXT://127.0.0.1:0"]
+        command = [self.program, self.command, *broker, "--set", "ui.listen=127.0.0.1:0", *self.arguments]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("OTEL_")}
         environment = {**inherited, "PILLION_LOG": "info", "PILLION_LOG_FORMAT": "human", "NO_COLOR": "1"}
         self.out = open(self.directory / "out", "wb")
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log, env=environment)
         self.url = await self.find("log", r"console on (http://\S+)")
-        self.address = await self.find("out", r"^(127\.0\.0\.1:\d+)$")
+        if broker:
+            self.address = await self.find("out", r"^(127\.0\.0\.1:\d+)$")
         return self
 
     async def __aexit__(self, *_):
@@ -57,7 +57,10 @@ class Pillion:
                 return urllib.request.urlopen(self.url + "/readyz", timeout=PATIENCE).status == 200
             except urllib.error.HTTPError:
                 return False
-        await until("being ready", lambda: asyncio.to_thread(asked))
+        try:
+            await until("being ready", lambda: asyncio.to_thread(asked))
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {(self.directory / 'log').read_text()[-1000:]}") from None
 
     def run(self, *arguments, given=""):
         """Another command of pillion's, against this one. Returns its standard output."""
