@@ -12,6 +12,7 @@ use pillion_cdc::registry::{fetch_schema, writes_avro_to};
 use tokio::runtime::Handle;
 
 use super::avro::Schema;
+use crate::watched::Watched;
 
 /// The time that one request may wait for registries.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -33,6 +34,13 @@ pub(super) struct Decoder {
 impl Decoder {
     pub(super) fn new(connectors: Vec<Arc<Connector>>, memory: usize) -> Self {
         Self { connectors, bytes_max: (memory / 32).min(1 << 20), ..Self::default() }
+    }
+
+    /// A decoder for one topic, with the connectors of this process.
+    pub(super) fn of_topic(watched: &Watched, topic: &str, memory: usize) -> Self {
+        let mut decoder = Self::new(watched.connectors().into_iter().map(|one| one.handle).collect(), memory);
+        decoder.select(topic);
+        decoder
     }
 
     pub(super) fn select(&mut self, topic: &str) {

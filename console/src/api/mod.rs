@@ -18,12 +18,14 @@ mod dismiss;
 mod error;
 mod filter;
 mod flow;
+mod group;
 mod groups;
 mod messages;
 mod overview;
 mod payload;
 mod produce;
 mod redelivery;
+mod rejection;
 mod replica_set;
 mod reset_offsets;
 mod rows;
@@ -37,6 +39,7 @@ mod topic_admin;
 mod topics;
 mod traces;
 mod waiting;
+mod waiting_actions;
 
 use std::sync::Arc;
 
@@ -76,15 +79,15 @@ const ROUTES: &[Route] = &[
     ("/api/history", Role::Monitor, || get(overview::history)),
     ("/api/topics", Role::User, || get(topics::list)),
     ("/api/topic", Role::User, || get(topics::describe)),
-    ("/api/topic/groups", Role::User, || get(groups::of_topic)),
     ("/api/topic/create", Role::User, || post(topic_admin::create)),
     ("/api/topic/configure", Role::User, || post(topic_admin::configure)),
     ("/api/topic/delete", Role::User, || post(topic_admin::delete)),
-    ("/api/messages", Role::User, || get(messages::browse).post(produce::produce)),
+    ("/api/messages", Role::User, || get(search::page).post(produce::produce)),
     ("/api/message", Role::User, || get(messages::one)),
+    ("/api/message/download", Role::User, || get(messages::download)),
     ("/api/timeline", Role::User, || get(timeline::show)),
     ("/api/groups", Role::User, || get(groups::list)),
-    ("/api/group", Role::User, || get(groups::describe)),
+    ("/api/group", Role::User, || get(group::describe)),
     ("/api/group/reset-offsets", Role::User, || post(reset_offsets::reset)),
     ("/api/share-group", Role::User, || get(share_group::describe)),
     ("/api/users", Role::Monitor, || get(access::users)),
@@ -101,9 +104,13 @@ const ROUTES: &[Route] = &[
     ("/api/dead-letters/replay", Role::Operator, || post(dead_letters::replay)),
     ("/api/subscriptions", Role::Monitor, || get(subscriptions::list)),
     ("/api/subscription", Role::Monitor, || get(subscriptions::describe)),
-    ("/api/subscription/events", Role::Operator, || get(waiting::of_subscription)),
-    ("/api/subscription/retry", Role::Operator, || post(subscriptions::retry)),
-    ("/api/subscription/discard", Role::Operator, || post(subscriptions::discard)),
+    ("/api/subscription/events", Role::Operator, || get(waiting::pending)),
+    ("/api/subscription/failing", Role::Operator, || get(waiting::failing)),
+    ("/api/subscription/discarded", Role::Operator, || get(waiting::discarded)),
+    ("/api/subscription/types", Role::Administrator, || get(subscriptions::types)),
+    ("/api/subscription/retry", Role::Operator, || post(waiting_actions::retry)),
+    ("/api/subscription/discard", Role::Operator, || post(waiting_actions::discard)),
+    ("/api/subscription/redelivery", Role::Operator, || get(redelivery::describe)),
     ("/api/subscription/redeliver", Role::Operator, || post(redelivery::redeliver)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),
@@ -125,8 +132,9 @@ pub(crate) fn routes(clients: &Arc<Clients>, history: &Arc<History>, config: Con
     let config = Arc::new(config);
     let router = ROUTES.iter().fold(Router::new(), |router, &(path, _, handlers)| {
         let (clients, history, config) = (Arc::clone(clients), Arc::clone(history), Arc::clone(&config));
-        let serve = move |Extension(watched): Extension<Watched>, request: Request| {
-            handlers().call(request, Api { cluster: clients.of(&watched), watched, history, config, body_bytes_max })
+        let serve = move |Extension(watched): Extension<Watched>, request: Request| async move {
+            let api = Api { cluster: clients.of(&watched), watched, history, config, body_bytes_max };
+            rejection::explain_query(handlers().call(request, api).await).await
         };
         router.route(path, any(serve))
     });
@@ -147,7 +155,7 @@ impl Api {
     /// The error for a request body that cannot be used.
     fn rejected(&self, rejection: &JsonRejection) -> ApiError {
         if rejection.status() != StatusCode::PAYLOAD_TOO_LARGE {
-            return ApiError::new(rejection.status(), rejection.body_text());
+            return ApiError::new(rejection.status(), rejection::explain(&rejection.body_text()));
         }
         let fix = if self.body_bytes_max < BODY_BYTES_MAX { format!(", or {FIX}") } else { String::new() };
         let reason = format!("the request body exceeds {} bytes; use the command line{fix}", self.body_bytes_max);
@@ -203,10 +211,15 @@ impl Page {
     /// The response for a page of `total` matches. `members` is an object with its other members. A page that was cut
     /// to fit into memory is complete, because the next one continues after its last row.
     fn respond(&self, mut members: Value, total: usize, name: &str, rows: Rows) -> Response {
-        let end = self.skip.saturating_add(rows.len());
         members["total"] = total.into();
-        members["resume"] = (end < total).then(|| end.to_string()).into();
+        members["resume"] = self.resume(total, rows.len()).into();
         rows::respond(members, [(name, rows.into_page())])
+    }
+
+    /// The cursor of the page after one with `shown` of the `total` matches, unless that was the last.
+    fn resume(&self, total: usize, shown: usize) -> Option<String> {
+        let end = self.skip.saturating_add(shown);
+        (end < total).then(|| end.to_string())
     }
 
     fn filter(&self) -> impl Fn(&str) -> bool + use<> {
@@ -215,7 +228,7 @@ impl Page {
     }
 
     fn limit(&self) -> usize {
-        self.limit.unwrap_or(Self::LIMIT).min(Self::LIMIT_MAX)
+        self.limit.unwrap_or(Self::LIMIT).clamp(1, Self::LIMIT_MAX)
     }
 }
 

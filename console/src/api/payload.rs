@@ -54,7 +54,8 @@ impl Prefix {
         if let Some(Err(reason)) = &self.avro {
             field["undecoded"] = reason.as_str().into();
         } else if let Some(json) = self.decoded() {
-            field["decoded"] = shortened(json, decoded_max).into();
+            field["decoded"] = json[..json.floor_char_boundary(decoded_max)].into();
+            field["decodedCut"] = (json.len() > decoded_max).into();
         }
         field
     }
@@ -66,6 +67,8 @@ pub(super) struct Preview {
     field_bytes_max: usize,
     /// The largest key or value that is kept whole in order to decode it, even if less is shown.
     decodable_max: usize,
+    /// The most that is kept of one header, so that a large one leaves room for those after it.
+    header_bytes_max: usize,
     /// Bytes that may still be kept of the key, of the value, and of all headers together.
     room: [usize; 3],
     key: Option<Prefix>,
@@ -79,7 +82,17 @@ impl Preview {
     pub(super) fn new(field_bytes_max: usize, memory: usize) -> Self {
         let room = [memory / 64, memory / 4, memory / 64];
         let decodable_max = (memory / 32).min(ALONE);
-        Self { field_bytes_max, decodable_max, room, key: None, value: None, headers: Vec::new(), header_count: 0 }
+        let header_bytes_max = field_bytes_max.min(room[2] / 4);
+        Self {
+            field_bytes_max,
+            decodable_max,
+            header_bytes_max,
+            room,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            header_count: 0,
+        }
     }
 
     /// The most bytes that it can still come to hold.
@@ -103,7 +116,11 @@ impl Preview {
             _ => return,
         };
         let is_decodable = matches!(chunk.field, Field::Key | Field::Value) && chunk.length <= self.decodable_max;
-        let wanted = if is_decodable { chunk.length } else { self.field_bytes_max };
+        let wanted = match chunk.field {
+            _ if is_decodable => chunk.length,
+            Field::Key | Field::Value => self.field_bytes_max,
+            _ => self.header_bytes_max,
+        };
         let kept = chunk.bytes.len().min(*room).min(wanted - prefix.bytes.len());
         prefix.bytes.extend_from_slice(&chunk.bytes[..kept]);
         prefix.length = chunk.length;
@@ -199,8 +216,11 @@ impl Preview {
     }
 
     pub(super) fn event_type(&self) -> Option<&str> {
-        let whole = EVENT_TYPE_HEADERS.iter().find_map(|name| self.header(name))?.as_bytes();
-        text(&whole[..whole.len().min(EVENT_TYPE_BYTES_MAX)], true)
+        self.event_type_header().map(|header| &header[..header.floor_char_boundary(EVENT_TYPE_BYTES_MAX)])
+    }
+
+    fn event_type_header(&self) -> Option<&str> {
+        EVENT_TYPE_HEADERS.iter().find_map(|name| self.header(name))
     }
 
     pub(super) fn trace_id(&self) -> Option<String> {
@@ -219,8 +239,12 @@ impl Preview {
         let field =
             |prefix: Option<Prefix>| prefix.map_or(Value::Null, |it| it.to_json(self.field_bytes_max, decoded_max));
         let header = |(name, value): (Prefix, Option<Prefix>)| {
-            let ellipsis = if name.length > name.bytes.len() { "…" } else { "" };
-            json!({ "name": String::from_utf8_lossy(&name.bytes) + ellipsis, "value": field(value) })
+            let kept = String::from_utf8_lossy(&name.bytes);
+            let name = match name.whole() {
+                Some(_) => kept,
+                None => format!("{}…", kept.trim_end_matches(char::REPLACEMENT_CHARACTER)).into(),
+            };
+            json!({ "name": name, "value": field(value) })
         };
         let mut record = json!({
             "partition": partition,
@@ -228,7 +252,7 @@ impl Preview {
             "timestampMs": summary.timestamp,
             "headerCount": summary.header_count,
             "traceId": self.trace_id(),
-            "eventType": self.event_type(),
+            "eventType": self.event_type_header().map(|header| shortened(header, EVENT_TYPE_BYTES_MAX)),
             "plainKey": self.plain_key().filter(|key| key.len() <= IN_LIST / 2),
             "change": self.change(),
         });
@@ -241,7 +265,7 @@ impl Preview {
 }
 
 /// `{"text": …}` or `{"hex": …}` for the beginning of a field of `length` bytes; `cut` when not all of them are shown.
-fn bytes(prefix: &[u8], length: usize, bytes_max: usize) -> Value {
+pub(super) fn bytes(prefix: &[u8], length: usize, bytes_max: usize) -> Value {
     let (name, shown, shown_bytes) = match text(prefix, length > prefix.len()) {
         Some(text) => ("text", text.to_owned(), prefix.len()),
         None => {

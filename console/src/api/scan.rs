@@ -28,6 +28,17 @@ pub(super) fn response_bytes(response: &[PartitionBatches], memory: usize) -> us
     response.iter().flat_map(|fetched| &fetched.batches).map(|batch| batch.len() + size_of::<Bytes>()).sum()
 }
 
+/// Whether a batch may be valid, but cannot be decompressed within the limits.
+pub(super) fn is_too_large(error: &StreamError) -> bool {
+    matches!(error, StreamError::Memory { .. } | StreamError::Records(RecordsError::TooLarge(_)))
+}
+
+pub(super) fn corrupt_batch(offset: i64, error: &dyn std::error::Error) -> ApiError {
+    let reason = with_causes(error);
+    let reason = format!("the batch at offset {offset} is corrupt: {reason}; check the data with `pillion log verify`");
+    ApiError::new(axum::http::StatusCode::BAD_GATEWAY, reason)
+}
+
 /// How the walk of a batch ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Walked {
@@ -63,13 +74,7 @@ impl Scanner {
         used: usize,
         mut visit: impl FnMut(&RecordSummary, Preview, bool) -> ControlFlow<()>,
     ) -> Result<Walked, ApiError> {
-        let corrupt = |error: &dyn std::error::Error| {
-            let reason = with_causes(error);
-            let reason =
-                format!("the batch at offset {from} is corrupt: {reason}; check the data with `pillion log verify`");
-            ApiError::new(axum::http::StatusCode::BAD_GATEWAY, reason)
-        };
-        let header = BatchHeader::verify(batch).map_err(|error| corrupt(&error))?;
+        let header = BatchHeader::verify(batch).map_err(|error| corrupt_batch(from, &error))?;
         let mut offset = from.max(header.base_offset);
         let preview_bytes = Preview::new(self.field_bytes_max, self.memory).bytes_max();
         let limits = StreamLimits::with_memory(self.memory.saturating_sub(used + preview_bytes));
@@ -94,10 +99,8 @@ impl Scanner {
         });
         match walked {
             Ok(walked) => Ok(walked),
-            Err(StreamError::Memory { .. } | StreamError::Records(RecordsError::TooLarge(_))) => {
-                Ok(Walked::TooLarge { offset, last_offset: header.last_offset() })
-            }
-            Err(error) => Err(corrupt(&error)),
+            Err(error) if is_too_large(&error) => Ok(Walked::TooLarge { offset, last_offset: header.last_offset() }),
+            Err(error) => Err(corrupt_batch(from, &error)),
         }
     }
 }

@@ -23,7 +23,7 @@ async fn records_are_found_by_key_value_and_header() {
         async move { scene.get(&path).await.json() }
     };
     let all = found("from=earliest").await;
-    assert_eq!((all["records"].as_array().unwrap().len(), all["ended"].as_str()), (3, Some("end")));
+    assert_eq!((all["records"].as_array().unwrap().len(), &all["resume"]), (3, &Value::Null));
     let one = found("key=k1").await;
     let record = &one["records"][0];
     assert_eq!(record["traceId"], "4bf92f3577b34da6a3ce929d0e0e4736");
@@ -33,9 +33,9 @@ async fn records_are_found_by_key_value_and_header() {
     assert_eq!(found("header=type=Shipped").await["records"], json!([]));
     assert_eq!(found("key=k2").await["records"][0]["value"], json!({ "hex": "ff00", "bytes": 2, "cut": false }));
     assert_eq!(found("value=onerror").await["records"][0]["headers"][0]["name"], HOSTILE);
-    assert_eq!(found("from=earliest&limit=1").await["ended"], "limit");
-    assert_eq!(found("limit=1").await["ended"], "tail");
-    assert_eq!(found("limit=9").await["ended"], "end");
+    assert!(found("from=earliest&limit=1").await["resume"].is_string());
+    assert!(found("limit=1").await["resume"].is_string());
+    assert!(found("limit=3").await["resume"].is_null());
     scene.stop().await;
 }
 
@@ -53,9 +53,9 @@ async fn places_in_a_partition_are_found_and_missing_ones_are_said() {
         let scene = &scene;
         async move { scene.get(&path).await }
     };
-    assert_eq!(offsets(get("/api/messages?topic=t&limit=3".into()).await.json()), [7, 8, 9]);
+    assert_eq!(offsets(get("/api/messages?topic=t&limit=3".into()).await.json()), [9, 8, 7]);
     let middle = get("/api/messages?topic=t&partition=0&from=offset&offset=4&limit=2".into()).await.json();
-    assert_eq!((offsets(middle.clone()), &middle["next"]), (vec![4, 5], &json!([[0, 6]])));
+    assert_eq!(offsets(middle.clone()), [4, 5]);
     let time = middle["records"][0]["timestampMs"].as_i64().unwrap();
     let timed = get(format!("/api/messages?topic=t&from=time&time={time}")).await.json();
     assert!(offsets(timed).contains(&4));

@@ -29,7 +29,7 @@ fn offsets(found: &Value) -> Vec<i64> {
 #[tokio::test]
 async fn the_last_n_messages_are_n_records() {
     let scene = transactional(6, 3).await;
-    for (limit, expected) in [(1, &[10][..]), (4, &[4, 6, 8, 10]), (50, &[0, 2, 4, 6, 8, 10])] {
+    for (limit, expected) in [(1, &[10][..]), (4, &[10, 8, 6, 4]), (50, &[10, 8, 6, 4, 2, 0])] {
         let found = scene.get(&format!("/api/messages?topic=orders&limit={limit}")).await.json();
         assert_eq!(offsets(&found), expected, "{found}");
     }
@@ -56,7 +56,7 @@ async fn a_group_that_has_read_everything_has_no_lag_in_its_details() {
             let group = get(console, "/api/group?name=billing").await.json();
             assert_eq!(group["topics"][0]["partitions"][0]["lag"], lag, "{group}");
         }
-        assert_eq!(get(&remote, "/api/topic/groups?name=orders").await.json()["groups"][0]["lag"], lag);
+        assert_eq!(get(&remote, "/api/groups?topic=orders").await.json()["groups"][0]["lag"], lag);
     }
     remote.stop().await;
     scene.stop().await;
@@ -66,7 +66,7 @@ async fn a_group_that_has_read_everything_has_no_lag_in_its_details() {
 async fn a_group_that_has_read_everything_has_no_lag_in_lists_and_metrics() {
     let scene = transactional(2, 1).await;
     scene.commit("billing", "orders", 3).await;
-    for path in ["/api/groups", "/api/topic/groups?name=orders"] {
+    for path in ["/api/groups", "/api/groups?topic=orders"] {
         assert_eq!(scene.get(path).await.json()["groups"][0]["lag"], 0, "{path}");
     }
     assert_eq!(scene.get("/api/overview").await.json()["broker"]["groups"][0]["lag"], 0);
@@ -86,10 +86,10 @@ async fn a_topic_lists_only_its_own_groups_and_shows_event_types() {
     for headers in [&[("type", "Placed")][..], &[("eventType", "Paid")], &[("ce_type", "Sent")], &[("types", "x")]] {
         scene.produce("orders", "key", b"{}", headers).await;
     }
-    let groups = scene.get("/api/topic/groups?name=orders").await.json();
-    let expected = json!([{ "name": "billing", "state": "Empty", "members": 0, "lag": 4, "uncommitted": 0 }]);
-    assert_eq!(groups["groups"], expected);
-    let found = scene.get("/api/messages?topic=orders").await.json();
+    let groups = scene.get("/api/groups?topic=orders").await.json();
+    let [group] = groups["groups"].as_array().unwrap().as_slice() else { panic!("{groups}") };
+    assert_eq!((&group["name"], &group["members"], &group["lag"]), (&json!("billing"), &json!(0), &json!(4)));
+    let found = scene.get("/api/messages?topic=orders&from=earliest").await.json();
     let types: Value = found["records"].as_array().unwrap().iter().map(|record| record["eventType"].clone()).collect();
     assert_eq!(types, json!(["Placed", "Paid", "Sent", null]));
     scene.stop().await;

@@ -26,13 +26,13 @@ async fn a_decimal_is_found_by_its_digits_and_a_delete_shows_no_placeholders() {
     let [row, placeholders] = ["B88=", "AA=="].map(|total| json!({ "id": 42, "total": total }));
     scene.produce("orders", r#"{"id":42}"#, &change("c", &Value::Null, &row), &[]).await;
     scene.produce("orders", r#"{"id":42}"#, &change("d", &placeholders, &Value::Null), &[]).await;
-    let found = scene.get("/api/messages?topic=orders").await.json();
+    let found = scene.get("/api/messages?topic=orders&from=earliest").await.json();
     assert_eq!(listed(&found, "/change/summary"), json!(["id: 42, total: 19.99", "id: 42"]));
     // This row's total is -0.05, and follows more columns than a list shows.
     let mut wide = Value::from_iter((0..40).map(|column| (format!("c{column}"), "x".repeat(150))));
     wide["total"] = "+w==".into();
     scene.produce("orders", "wide", &change("c", &Value::Null, &wide), &[]).await;
-    for (value, offsets) in [("19.99", json!([0])), ("19.98", json!([])), ("42", json!([0, 1])), ("-0.05", json!([2]))]
+    for (value, offsets) in [("19.99", json!([0])), ("19.98", json!([])), ("42", json!([1, 0])), ("-0.05", json!([2]))]
     {
         let found = scene.get(&format!("/api/messages?topic=orders&value={value}")).await.json();
         assert_eq!(listed(&found, "/offset"), offsets, "{value}");

@@ -64,9 +64,11 @@ async fn concurrent_views_of_large_records_stay_within_the_budget() -> Result<()
             ensure!(status == 200 || (status == 503 && body.contains("memory.budget.bytes")), "{status} {body}");
         }
         let found = broker.json("/api/messages?topic=t&limit=4&value=needle").await?;
-        assert_eq!((numbers(&found, "timestampMs"), &found["ended"]), (vec![44, 45, 46, 47], &json!("tail")));
+        assert_eq!(numbers(&found, "timestampMs"), [47, 46, 45, 44]);
         assert_eq!(found["records"][0]["value"], json!({ "text": "x".repeat(2048), "bytes": 900_006, "cut": true }));
         assert_eq!(broker.json(paths[1]).await?["value"]["cut"], false);
+        let (_, downloaded) = broker.get("/api/message/download?topic=t&partition=0&offset=0&field=value").await?;
+        ensure!(downloaded.as_bytes() == value, "{} bytes were downloaded", downloaded.len());
         Ok(())
     };
     // The allocator keeps freed memory per thread, so this is more than the pool.
@@ -93,6 +95,8 @@ async fn a_compressed_record_larger_than_the_pool_is_searched_to_its_end() -> Re
     }
     let one = broker.json("/api/message?topic=t&partition=0&offset=0").await?;
     assert_eq!((&one["value"]["cut"], &one["headers"][0]["value"]["text"]), (&json!(true), &json!("large one")));
+    let (status, body) = broker.get("/api/message/download?topic=t&partition=0&offset=0&field=value").await?;
+    ensure!(status == 507 && body.contains("memory.budget.bytes"), "{status} {body:.200}");
     Ok(())
 }
 
@@ -105,9 +109,9 @@ async fn batches_that_do_not_fit_are_reported_and_the_others_are_shown() -> Resu
         .await?;
     broker.produce(Compression::Zstd, [record(0, 4, vec![b'x'; 3_000_000]), record(0, 5, "c")]).await?;
     let too_large = [1, 3].map(|offset| json!({ "partition": 0, "offset": offset, "lastOffset": offset }));
-    for from in ["latest", "earliest"] {
+    for (from, offsets) in [("latest", vec![4, 2, 0]), ("earliest", vec![0, 2, 4])] {
         let found = broker.json(&format!("/api/messages?topic=t&from={from}")).await?;
-        assert_eq!((numbers(&found, "offset"), &found["tooLarge"]), (vec![0, 2, 4], &json!(too_large)), "{found}");
+        assert_eq!((numbers(&found, "offset"), &found["tooLarge"]), (offsets, &json!(too_large)), "{found}");
         ensure!(found["truncated"].as_str().is_some_and(|text| text.contains("memory.budget.bytes")), "{found}");
     }
     for offset in [1, 3] {
@@ -135,9 +139,9 @@ async fn the_newest_records_are_found_across_uneven_partitions_without_aborted_o
         };
     }
     let found = broker.json("/api/messages?topic=t&limit=20").await?;
-    assert_eq!((numbers(&found, "timestampMs"), &found["ended"]), ((22..=40).chain([42]).collect(), &json!("tail")));
+    assert_eq!(numbers(&found, "timestampMs"), Vec::from_iter((22..=40).chain([42]).rev()));
     let found = broker.json("/api/messages?topic=t&limit=200").await?;
-    assert_eq!((numbers(&found, "offset").len(), &found["ended"]), (42, &json!("end")));
+    assert_eq!((numbers(&found, "offset").len(), &found["resume"]), (42, &Value::Null));
     for (offset, status) in [(5, 200), (6, 404), (7, 404), (9, 200), (99, 404)] {
         assert_eq!(
             broker.get(&format!("/api/message?topic=t&partition=0&offset={offset}")).await?.0,
@@ -192,7 +196,7 @@ async fn lists_and_metrics_are_bounded_by_size_and_say_what_they_omit() -> Resul
     }
     let first = broker.json("/api/groups").await?;
     let shown = first["groups"].as_array().map_or(0, Vec::len);
-    ensure!(first["total"] == 30 && (15..30).contains(&shown) && first["resume"] == shown.to_string(), "{shown}");
+    ensure!(first["total"] == 30 && (15..30).contains(&shown) && first["resume"] == *shown.to_string(), "{shown}");
     let rest = broker.json(&format!("/api/groups?resume={shown}")).await?;
     assert_eq!((rest["groups"].as_array().map(Vec::len), &rest["resume"]), (Some(30 - shown), &Value::Null));
     let page = broker.json("/api/topics?search=T&resume=598&limit=2").await?;
