@@ -80,8 +80,12 @@ pub(super) async fn produce(
                       produce to another topic";
         return Err(ApiError::new(StatusCode::FORBIDDEN, reason));
     }
-    let client =
-        api.cluster.for_known_topic(&new.topic, described.first().map_or(0, |topic| topic.partitions.len())).await?;
+    let partitions = described.first().map_or(0, |topic| topic.partitions.len());
+    if let Some(partition) = new.partition.filter(|one| !usize::try_from(*one).is_ok_and(|one| one < partitions)) {
+        let last = partitions.saturating_sub(1);
+        return Err(ApiError::bad(format!("the topic has no partition {partition}; choose one from 0 to {last}")));
+    }
+    let client = api.cluster.for_known_topic(&new.topic, partitions).await?;
     let header = |(name, value): (String, Option<Payload>)| {
         Ok::<_, ApiError>(Header { key: name.into(), value: value.map(bytes).transpose()? })
     };
