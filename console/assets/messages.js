@@ -1,184 +1,182 @@
-// Records of a topic: searched, followed, shown whole, and, where it is allowed, produced.
+// A topic's Records tab: the pages of a search, or a live tail.
 
 import { operand } from "./command.js";
-import { Table, facts, h, heading, link, setText, tag } from "./dom.js";
-import { bytes, count, several, time } from "./format.js";
-import { show, short } from "./payload.js";
+import { Table, h, href, setText, tag } from "./dom.js";
+import { several, time } from "./format.js";
+import { pagedList } from "./paging.js";
+import { short } from "./payload.js";
+import { recordDetails, recordLink } from "./record.js";
+import { searchForm } from "./searchform.js";
 import { fetchJson, refresh } from "./server.js";
+import { TAIL_LIMIT, Tail } from "./tail.js";
 import { topicPage } from "./topic.js";
 import { traceLink } from "./traces.js";
 
-const [TAIL_INTERVAL, DESCRIBE_INTERVAL] = [1_000, 5_000];
-
-// The rows that "Load more" keeps.
-const ROWS_MAX = 1_000;
+const TAIL_INTERVAL_MS = 1_000;
+// The live tail updates the topic's heading less often than its rows.
+const DESCRIBE_INTERVAL_MS = 5_000;
+const TAIL_STATES = {
+  live: "Live: new records appear at the top.",
+  paused: "Paused. The tail continues from here when you resume it.",
+  stopped: "The live tail is off, and these are its last rows. Search shows the current records.",
+};
 
 const identity = (record) => `${record.partition}-${record.offset}-${record.timestampMs}`;
 
 export function messages(name, query, settings) {
-  const fields = form(query);
+  const form = searchForm(query);
+  const table = recordTable(name, settings);
   const status = h("span", { role: "status" });
-  const on = h("button", { type: "button", hidden: true }, "Load more");
-  const recordLink = (text, record) => link(text, "topic", name, "message", String(record.partition), String(record.offset));
-  const table = new Table([
-    { title: "Timestamp", class: "nowrap optional", text: (record) => time(record.timestampMs) },
-    { title: "Partition", class: "number optional", text: (record) => String(record.partition) },
-    { title: "Offset", class: "number", node: (record) => recordLink(String(record.offset), record) },
-    { title: "Event type", class: "nowrap", node: (record) => (record.change || record.eventType ? tag(record.change?.operation ?? record.eventType, "event") : h("span", { class: "soft" }, "–")) },
-    { title: "Key", class: "clip narrow", text: (record) => record.plainKey ?? short(record.key) },
-    { title: "Value", class: "clip", text: (record) => record.change?.summary ?? short(record.value) },
-    { title: "Trace", class: "nowrap optional", node: (record) => traceLink(record.traceId, settings, 8) },
-  ], {
-    key: identity,
-    label: "Records",
-    empty: "",
-    details: (record) => h("div", { class: "columns" },
-      h("section", {}, changeFacts(record), show(record.value), record.value?.cut && h("p", { class: "more" }, recordLink(`Show the whole value (${bytes(record.value.bytes)})`, record))),
-      h("section", {}, h("h3", {}, "Record"), recordFacts(record, settings), record.headers.length > 0 && [h("h3", {}, "Headers"), headerFacts(record)])),
-  });
-  const { element, describe } = topicPage(name, "messages", settings, fields.element, table.element, h("div", { class: "more" }, on, status));
+  const pause = h("button", { type: "button", hidden: true, onclick: togglePause });
+  const list = pagedList({ read: readPage, parameters: () => wanted, items: "records", show: showPage, clear: clearRows });
+  const pager = h("div", {}, list.pager);
+  const { element, describe } = topicPage(name, "messages", settings, form.element, h("div", { class: "more record-status" }, pause, status), table.element, pager);
   const view = { title: name, element, update, every: null };
-  let [asked, next, running, describedAt, partitionCount] = [0, null, null, -Infinity, 0];
-  let [records, scanned, pages, wantsMore] = [[], 0, 0, false];
+  // The form's values as of the last search. Text that is still being typed must not change a running tail.
+  let wanted = form.values();
+  // A key of TAIL_STATES, or null while the pages of a search are shown.
+  let tailState = null;
+  // It is null until the tail's first page has arrived.
+  let tail = null;
+  let polling = null;
+  let describedAtMs = -Infinity;
 
   async function update() {
-    // Returning to the browser's tab must not discard the pages that were loaded.
-    if (pages > 1 && !wantsMore) return;
-    const [mine, resume] = [++asked, wantsMore ? next : null];
-    wantsMore = false;
-    const wanted = fields.values();
-    setText(status, fields.live.checked ? status.textContent : "Searching…");
-    view.every = fields.live.checked ? TAIL_INTERVAL : null;
-    // A search holds most of the console's memory, so the previous one is cancelled.
-    running?.abort();
-    const { signal } = running = new AbortController();
-    if (!fields.live.checked || performance.now() - describedAt > DESCRIBE_INTERVAL) {
-      const topic = await describe(signal);
-      if (partitionCount !== topic.partitionCount) fields.offer(partitionCount = topic.partitionCount);
-      describedAt = performance.now();
+    try {
+      if (tail == null) await list.update();
+      else if (tailState === "live") await poll();
+    } catch (error) {
+      // The offsets of a deleted topic mean nothing in one that is created with its name.
+      if (tail != null && error.status === 404) {
+        tail = null;
+        clearRows();
+      }
+      if (error.name !== "AbortError") setText(status, tail ? `The live tail is interrupted. ${tail.omissions()}` : "");
+      throw error;
     }
-    const found = await fetchJson("api/messages", { topic: name, ...wanted, resume }, signal);
-    if (mine !== asked) return;
-    if (!resume) [records, scanned, pages] = [[], 0, 0];
-    const all = [...records, ...(wanted.from ? found.records : found.records.reverse())];
-    records = [...new Map(all.map((record) => [identity(record), record])).values()].slice(-ROWS_MAX);
-    [scanned, pages, next] = [scanned + found.scanned, pages + 1, found.resume];
-    const isFiltered = wanted.key || wanted.value || wanted.header;
-    const open = found.openTransaction;
-    const hidden = open && `An open transaction hides the records from offset ${open.offset} of partition ${open.partition} on.`;
-    const rest = found.undecodedKeys ? `Avro keys were not compared: ${found.undecodedKeys}.` : next ? "There may be more." : hidden ?? "There are no more.";
-    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "record")}. ${rest}` : hidden ?? emptiness(wanted, name));
-    table.highlightsNewRows = fields.live.checked;
-    const ending = fields.live.checked ? "Live: new records appear at the top." : found.tooLarge.length ? "" : rest;
-    setText(status, records.length ? `Showing ${several(records.length, "record")}${isFiltered ? ` of ${count(scanned)} searched` : ""}. ${ending}` : "");
-    on.hidden = next == null || fields.live.checked;
   }
 
-  function search() {
-    [pages, on.hidden] = [0, true];
+  async function readTopic(signal) {
+    form.offer((await describe(signal)).partitionCount);
+    describedAtMs = performance.now();
+  }
+
+  async function readPage(request, signal) {
+    setText(status, "Searching…");
+    await readTopic(signal);
+    return fetchJson("api/messages", { topic: name, ...request }, signal);
+  }
+
+  function showPage(records, page, empty) {
     table.highlightsNewRows = false;
-    history.replaceState(null, "", `#/topic/${encodeURIComponent(name)}/messages${fields.query()}`);
+    table.update(records, page.tooLarge.length > 0 ? "No other record can be shown." : empty ?? emptiness(name, wanted, page));
+    // After a turn of the page, the reader continues at its first row.
+    if (table.element.getBoundingClientRect().top < 0) form.element.scrollIntoView();
+    if (tailState == null) return setText(status, pageStatus(page, wanted));
+    tail = new Tail(page);
+    showTailStatus(page);
+  }
+
+  function clearRows() {
+    table.update([]);
+    table.empty.hidden = true;
+  }
+
+  async function poll() {
+    polling?.abort();
+    polling = new AbortController();
+    const { signal } = polling;
+    if (performance.now() - describedAtMs > DESCRIBE_INTERVAL_MS) await readTopic(signal);
+    const response = await fetchJson("api/messages", { topic: name, ...wanted, limit: TAIL_LIMIT, since: tail.since }, signal);
+    signal.throwIfAborted();
+    const inUse = new Map([...table.rows].filter(([, row]) => row.details || row.element.contains(document.activeElement)));
+    tail.add(response, (record) => inUse.has(identity(record)));
+    table.highlightsNewRows = true;
+    keepingInView([...inUse.values()], () => table.update(tail.records));
+    showTailStatus(response);
+  }
+
+  function showTailStatus(response = {}) {
+    setText(status, [TAIL_STATES[tailState], tail?.omissions(), ...unsearched(response)].filter(Boolean).join(" "));
+  }
+
+  function setTailState(state) {
+    polling?.abort();
+    tailState = state;
+    view.every = state === "live" ? TAIL_INTERVAL_MS : null;
+    pager.hidden = state != null;
+    pause.hidden = state !== "live" && state !== "paused";
+    setText(pause, state === "paused" ? "Resume" : "Pause");
+  }
+
+  function togglePause() {
+    setTailState(tailState === "paused" ? "live" : "paused");
+    showTailStatus();
+    if (tailState === "live") refresh();
+  }
+
+  function search(event) {
+    event.preventDefault();
+    history.replaceState(null, "", href("topic", name, "messages") + form.query());
+    if (event.target === form.live && !form.live.checked && tail != null) {
+      setTailState("stopped");
+      return showTailStatus();
+    }
+    wanted = form.values();
+    tail = null;
+    setTailState(form.live.checked ? "live" : null);
+    list.restart();
     refresh();
   }
-  fields.element.addEventListener("submit", (event) => { event.preventDefault(); search(); });
-  fields.element.addEventListener("change", search);
-  on.addEventListener("click", () => { wantsMore = true; refresh(); });
+
+  setTailState(form.live.checked ? "live" : null);
+  form.element.addEventListener("submit", search);
+  form.element.addEventListener("change", search);
   return view;
 }
 
-function emptiness(wanted, name) {
-  if (wanted.from === "time" || wanted.from === "offset") return "There are no records from this position on.";
-  return ["The topic has no committed records. Produce one with ", h("code", {}, `echo hello | pillion produce ${operand(name)}`)];
+const recordTable = (name, settings) => new Table([
+  { title: "Timestamp", class: "nowrap optional", text: (record) => time(record.timestampMs) },
+  { title: "Partition", class: "number optional", text: (record) => String(record.partition) },
+  { title: "Offset", class: "number", node: (record) => recordLink(String(record.offset), name, record) },
+  { title: "Event type", class: "nowrap", node: (record) => (record.change || record.eventType ? tag(record.change?.operation ?? record.eventType, "event") : h("span", { class: "soft" }, "–")) },
+  { title: "Key", class: "clip narrow", node: (record) => short(record.plainKey == null ? record.key : { text: record.plainKey }) },
+  { title: "Value", class: "clip", node: (record) => short(record.change ? { text: record.change.summary + (record.change.omitted ? ", …" : "") } : record.value) },
+  { title: "Trace", class: "nowrap optional", node: (record) => traceLink(record.traceId, settings, 8) },
+], { key: identity, label: "Records", empty: "", details: (record) => recordDetails(name, record, settings) });
+
+// Runs a change of the table, and scrolls so that the first of these rows that is on the screen stays in its place.
+function keepingInView(rows, change) {
+  const isOnScreen = (row) => (row.details ?? row.element).getBoundingClientRect().bottom > 0 && row.element.getBoundingClientRect().top < innerHeight;
+  const anchor = rows.find(isOnScreen)?.element;
+  const top = anchor?.getBoundingClientRect().top;
+  change();
+  if (anchor) scrollBy(0, anchor.getBoundingClientRect().top - top);
 }
 
-function form(query) {
-  const field = (label, input, kind) => h("label", { class: kind }, label, input);
-  const option = (value, text) => h("option", { value }, text);
-  const text = (name, placeholder) => h("input", { name, type: "text", value: query.get(name) ?? "", placeholder, autocomplete: "off" });
-  const partition = h("select", { name: "partition" }, option("", "All"));
-  if (query.get("partition")) partition.append(option(query.get("partition"), query.get("partition")));
-  const from = h("select", { name: "from" }, option("", "Newest"), option("earliest", "Oldest"), option("offset", "Offset"), option("time", "Time"));
-  const offset = h("input", { name: "offset", type: "number", min: "0", value: query.get("offset") ?? "0" });
-  const at = h("input", { name: "at", type: "datetime-local", step: "1", value: query.get("at") ?? "" });
-  const limit = h("select", { name: "limit" }, ["20", "50", "100", "200"].map((value) => option(value, value)));
-  const key = text("key", "");
-  const exact = h("select", { name: "exact" }, option("true", "Exact"), option("", "Contains"));
-  // As in the API, a link with a key but without `exact` searches for a part of it.
-  if (query.get("key") && !query.has("exact")) exact.value = "";
-  const value = h("input", { name: "value", type: "search", value: query.get("value") ?? "", placeholder: "Contains…", autocomplete: "off" });
-  const header = text("header", "name or name=value");
-  const live = h("input", { name: "live", type: "checkbox" });
-  live.checked = query.has("live");
-  [partition.value, from.value, limit.value] = [query.get("partition") ?? "", query.get("from") ?? "", query.get("limit") ?? "50"];
-  const [offsetField, atField] = [field("Offset", offset), field("Time", at)];
-  const element = h("form", { class: "bar" }, field("Start from", from), offsetField, atField, field("Partition", partition), field("Limit", limit),
-    field("Key", key, "grow"), field("Key match", exact), field("Value", value, "grow"), field("Header", header, "grow"),
-    h("button", {}, "Search"), h("label", { class: "check" }, live, "Live tail"));
-  const arrange = () => {
-    offsetField.hidden = from.value !== "offset";
-    atField.hidden = from.value !== "time";
-    if (from.value !== "") live.checked = false;
-  };
-  arrange();
-  from.addEventListener("change", arrange);
-  live.addEventListener("change", () => {
-    if (live.checked) from.value = "";
-    arrange();
-  });
-  const said = { partition, from, offset, at, limit, key, value, header };
-  return {
-    element, partition, live,
-    offer: (partitions) => {
-      const chosen = partition.value;
-      partition.replaceChildren(option("", "All"), ...Array.from({ length: Math.min(partitions, 1_000) }, (_, number) => option(String(number), String(number))));
-      partition.value = chosen;
-    },
-    values: () => ({
-      partition: partition.value, from: from.value, limit: limit.value, key: key.value, value: value.value, header: header.value,
-      exact: key.value && exact.value,
-      offset: from.value === "offset" ? offset.value : "",
-      time: from.value === "time" ? String(new Date(at.value).getTime() || 0) : "",
-    }),
-    query: () => {
-      const pairs = Object.entries(said).filter(([name, input]) => input.value !== "" && !(name === "limit" && input.value === "50")
-        && !(name === "offset" && from.value !== "offset") && !(name === "at" && from.value !== "time"));
-      const search = new URLSearchParams(pairs.map(([name, input]) => [name, input.value]));
-      if (key.value && exact.value) search.set("exact", "true");
-      if (live.checked) search.set("live", "1");
-      return search.size ? `?${search}` : "";
-    },
-  };
-}
-
-const recordFacts = (record, settings) => facts([
-  ["Key", h("span", {}, h("code", {}, short(record.key)), " ", record.plainKey && link("Timeline", "timeline", record.plainKey))],
-  ["Position", `Partition ${record.partition}, offset ${record.offset}`],
-  ["Timestamp", `${time(record.timestampMs)} (${record.timestampMs})`],
-  ["Value size", record.value == null ? "null (a tombstone in a compacted topic)" : bytes(record.value.bytes)],
-  ["Trace", traceLink(record.traceId, settings)],
-]);
-
-const changeFacts = ({ change }) => (change ? h("div", { class: "change" }, facts([
-  ["Operation", tag(change.operation, "event")],
-  ...change.columns.map(({ name, before, after }) => [name, h("code", {}, [before, after].filter(Boolean).join(" → "))]),
-  ["…", change.omitted ? several(change.omitted, "more column") : null],
-])) : "");
-
-const headerFacts = (record) => facts(record.headers.map((header) => [header.name, h("code", {}, short(header.value))]));
-
-export function message(name, partition, offset, settings) {
-  const content = h("div");
-  const step = (by) => link(by < 0 ? "← Previous offset" : "Next offset →", "topic", name, "message", partition, String(Number(offset) + by));
-  const actions = h("div", { class: "bar" }, Number(offset) > 0 && step(-1), step(1));
-  const element = h("div", {}, heading(`Partition ${partition}, offset ${offset}`, { parent: link(name, "topic", name), actions }), content);
-
-  async function update() {
-    const record = await fetchJson("api/message", { topic: name, partition, offset });
-    const card = (title, body) => h("section", { class: "card" }, h("h2", {}, title), body);
-    content.replaceChildren(
-      h("div", { class: "columns" }, card("Record", recordFacts(record, settings)),
-        card("Headers", record.headers.length ? headerFacts(record) : h("p", { class: "soft" }, "The record has no headers."))),
-      h("h2", {}, record.value?.cut ? "Value (truncated)" : "Value"), changeFacts(record), show(record.value), h("h2", {}, "Key"), show(record.key));
+function pageStatus(page, wanted) {
+  const notes = unsearched(page);
+  const shown = page.records.length > 0 ? `Showing ${several(page.records.length, "record")}, ${wanted.from ? "oldest" : "newest"} first.` : "";
+  if (page.resume == null) {
+    const isComplete = shown !== "" && notes.length === 0 && page.tooLarge.length === 0;
+    return [shown, isComplete && "There are no more.", ...notes].filter(Boolean).join(" ");
   }
-  return { title: `${name} ${partition}:${offset}`, element, update, every: null };
+  const reached = page.reachedMs > 0 ? ` at ${time(page.reachedMs)}` : "";
+  const hasEndedEarly = page.records.length < Number(wanted.limit);
+  return [shown, hasEndedEarly && `The search has stopped${reached}, and continues on the next page.`, ...notes].filter(Boolean).join(" ");
+}
+
+// Returns a sentence for each kind of record that the search could not look at.
+function unsearched({ openTransaction: open, undecodedKeys }) {
+  return [
+    open && `An open transaction hides the records from offset ${open.offset} of partition ${open.partition} on.`,
+    undecodedKeys && `Avro keys were not compared: ${undecodedKeys}.`,
+  ].filter(Boolean);
+}
+
+function emptiness(name, wanted, page) {
+  if (wanted.key || wanted.value || wanted.header) return unsearched(page).length > 0 ? "No match in the records that could be searched." : "No record matches.";
+  if (wanted.from === "time" || wanted.from === "offset") return "There are no committed records from this position on.";
+  if (wanted.partition) return "This partition has no committed records.";
+  return ["The topic has no committed records. Produce one with ", h("code", {}, `echo hello | pillion produce ${operand(name)}`)];
 }
