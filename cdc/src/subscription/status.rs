@@ -7,10 +7,15 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::backlog::backlog_in_topics;
 use super::deletions::Deletions;
 use super::event_types::EventTypes;
 use super::queue::Queue;
 use super::type_backlogs::TypeBacklog;
+use super::workers::Workers;
+
+/// The delay of a reading of the table from which its last figures count as stale.
+const STALE_TIME: Duration = Duration::from_secs(10);
 
 /// The activity of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,7 +23,7 @@ pub enum SubscriptionState {
     /// It has not connected yet.
     #[default]
     Starting,
-    /// Another process delivers, or another member leads the replica set.
+    /// Another process delivers, another member leads the replica set, or this process holds it back.
     Standby,
     /// The database or the cluster is unavailable.
     Waiting,
@@ -50,12 +55,16 @@ pub struct SubscriptionSnapshot {
     pub state: SubscriptionState,
     /// The reason why it is waiting, paused or degraded.
     pub error: Option<String>,
+    /// The reason why it is on standby. It is valid only in that state.
+    pub standby_reason: &'static str,
     /// The events inserted into the table.
     pub delivered: u64,
     /// The records skipped because their events had been delivered.
     pub duplicates: u64,
     /// The sessions that have begun to deliver. Each may first have changed the tables.
     pub sessions: u64,
+    /// The redeliveries that this process has made.
+    pub redeliveries: u64,
     /// The named topics that do not exist.
     pub missing_topics: Vec<String>,
     /// The topics whose next records have been deleted.
@@ -64,7 +73,9 @@ pub struct SubscriptionSnapshot {
     pub has_caught_up: bool,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
     pub queue: Option<Queue>,
-    /// The event types a few seconds ago. There are none on a follower.
+    /// The time at which the table is to be read again.
+    pub reading_due_at: Option<Instant>,
+    /// The event types a few seconds ago. They are current only together with `queue`.
     pub types: Arc<EventTypes>,
     /// The last count of each type's events. It is valid only together with `queue`, and older if the table is large.
     pub type_backlogs: Arc<[TypeBacklog]>,
@@ -83,10 +94,21 @@ pub struct SubscriptionSnapshot {
 }
 
 impl SubscriptionSnapshot {
-    /// The part of the backlog that is only in the topics: the lag, and the events that a catch-up has yet to deliver.
+    /// The part of the backlog that is only in the topics; `None` while nothing measures it.
     pub fn backlog_in_topics(&self) -> Option<u64> {
-        let catching_up = self.types.all.iter().filter(|event_type| event_type.is_catching_up);
-        Some(self.lag? + catching_up.map(|event_type| event_type.set_aside).sum::<u64>())
+        let lag = self.lag.filter(|_| self.is_lag_reported || self.is_in_session())?;
+        Some(backlog_in_topics(lag, &self.types))
+    }
+
+    /// The state of the workers; `None` if the table cannot be read.
+    pub fn workers(&self) -> Option<Workers> {
+        self.queue.as_ref().map(|_| self.types.workers)
+    }
+
+    /// The time for which a reading of the table has been overdue, if that makes the figures of `queue` stale.
+    pub fn stale_for(&self, now: Instant) -> Option<Duration> {
+        let overdue = now.checked_duration_since(self.reading_due_at?)?;
+        (self.queue.is_some() && overdue >= STALE_TIME).then_some(overdue)
     }
 
     /// The age of the oldest unhandled event. For one that is still in its topic, it counts from the end of the delivery.
@@ -103,15 +125,13 @@ impl SubscriptionSnapshot {
     }
 
     pub(super) fn set_lag(&mut self, lag: u64) {
-        let is_reading = matches!(
-            self.state,
-            SubscriptionState::Delivering
-                | SubscriptionState::Degraded
-                | SubscriptionState::Full
-                | SubscriptionState::Standby
-        );
+        let is_reading = self.is_in_session() || self.state == SubscriptionState::Standby;
         self.lag = Some(lag);
         self.lagging_since = (lag > 0 && !is_reading).then(|| self.lagging_since.unwrap_or_else(Instant::now));
+    }
+
+    pub(super) fn is_in_session(&self) -> bool {
+        matches!(self.state, SubscriptionState::Delivering | SubscriptionState::Degraded | SubscriptionState::Full)
     }
 }
 
@@ -144,10 +164,22 @@ impl SubscriptionStatus {
         self.selects_no_topic.store(selects_none, Ordering::Relaxed);
     }
 
-    /// Marks a subscription that this process does not run for now.
-    pub fn stand_by(&self) {
-        self.set(SubscriptionState::Standby, None);
-        self.update(|status| (status.queue, status.types) = Default::default());
+    /// Marks a subscription that this process does not run for now. `reason` is a sentence for an operator.
+    pub fn stand_by(&self, reason: &'static str) {
+        self.update(|status| {
+            (status.state, status.standby_reason, status.error) = (SubscriptionState::Standby, reason, None);
+            (status.queue, status.types, status.lag) = Default::default();
+        });
+    }
+
+    /// Marks a subscription that this process does not run until its database is available.
+    pub fn wait_for_database(&self, error: String) {
+        self.set(SubscriptionState::Waiting, Some(error));
+    }
+
+    /// Has an empty table read again soon, because this process has redelivered an event.
+    pub fn note_redelivery(&self) {
+        self.update(|status| status.redeliveries += 1);
     }
 
     /// Removes the report of handled undone events, which [`dismiss_handled`](super::dismiss_handled) has ended.
@@ -175,5 +207,29 @@ impl SubscriptionStatus {
             status.lagging_since = None;
         }
         std::mem::replace(&mut status.error, error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_are_stale_once_their_reading_is_overdue() {
+        let due_at = Instant::now();
+        let snapshot =
+            SubscriptionSnapshot { queue: Some(Queue::default()), reading_due_at: Some(due_at), ..Default::default() };
+        assert_eq!(snapshot.stale_for(due_at + STALE_TIME / 2), None);
+        assert_eq!(snapshot.stale_for(due_at + STALE_TIME), Some(STALE_TIME));
+    }
+
+    #[test]
+    fn a_lag_that_nothing_measures_any_more_is_omitted() {
+        let in_topics = |state, is_lag_reported| {
+            SubscriptionSnapshot { state, is_lag_reported, lag: Some(7), ..Default::default() }.backlog_in_topics()
+        };
+        assert_eq!(in_topics(SubscriptionState::Full, false), Some(7));
+        assert_eq!(in_topics(SubscriptionState::Waiting, true), Some(7));
+        assert_eq!(in_topics(SubscriptionState::Waiting, false), None);
     }
 }

@@ -52,8 +52,7 @@ fn spawn(
     std::thread::Builder::new().name("pillion-deliver".to_owned()).spawn(move || {
         let work = Box::pin(while_leader(&config, &status, &terms).instrument(span));
         let error = runtime.block_on(stop.run_until_cancelled(work));
-        let state = status.snapshot().state;
-        if matches!(state, SubscriptionState::Delivering | SubscriptionState::Full | SubscriptionState::Degraded) {
+        if status.update(|it| it.is_in_session()) {
             let _ = runtime.block_on(async { timeout(STOP_TIMEOUT, session::copy_final_offsets(&config)).await });
         }
         let _ = ended.send(error.map_or(Ok(()), Err));
@@ -64,7 +63,7 @@ fn spawn(
 async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, terms: &Terms) -> SubscriptionError {
     loop {
         if !terms.is_leader() {
-            status.stand_by();
+            status.stand_by("this member of the replica set is not the leader, which delivers the events");
         }
         let delivering = async {
             status.set(SubscriptionState::Starting, None);
@@ -104,6 +103,7 @@ async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> S
             SubscriptionError::Changed => backoff.next_delay(DELAY_MIN, DELAY),
             SubscriptionError::Fenced => {
                 tracing::debug!("{error}");
+                status.update(|it| it.standby_reason = "another process delivers the events");
                 status.set(SubscriptionState::Standby, None);
                 // The jitter lets one of two processes keep delivering.
                 backoff.next_delay(DELAY, DELAY).mul_f64(rand::random_range(0.5..2.0))

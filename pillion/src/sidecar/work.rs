@@ -109,7 +109,7 @@ impl Work {
     pub(super) fn show_as_held(&self) {
         match self {
             Self::Connector(connector) => connector.status.clear_pause(),
-            Self::Subscription(_, status) => status.stand_by(),
+            Self::Subscription(_, status) => status.stand_by("pillion has stopped the delivery for a moment"),
             Self::SlotCopies(_) | Self::Pruning(_) => {}
         }
     }

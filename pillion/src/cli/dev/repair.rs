@@ -73,18 +73,16 @@ impl Repair {
             let closed = select_all(all.iter().map(|it| Box::pin(it.database.closed())));
             if let Ok(index) = timeout_at(check_at, closed).await.map(|(_, index, _)| index) {
                 // In a recreated database, they would start without their offsets before the next check.
-                join_all(sidecar.parts.named(&all[index].subscriptions).map(Part::hold)).await;
+                let running = sidecar.parts.named(&all[index].subscriptions).filter(|part| part.is_running());
+                join_all(running.map(Part::hold)).await;
             }
             if let Ok(ended) = timeout_at(check_at, sidecar.ended()).await {
                 return ended;
             }
             for repair in &mut *all {
-                match repair.check(&mut sidecar.parts).await.map_err(|error| format!("{error:#}")) {
-                    Err(reason) if repair.backoff.should_log(&reason) => {
-                        tracing::warn!(reason, "the tables of `pillion dev` cannot be checked or recreated");
-                    }
-                    Err(_) => {}
+                match repair.check(&mut sidecar.parts).await {
                     Ok(()) => repair.backoff = Backoff::default(),
+                    Err(error) => repair.report(&format!("{error:#}"), &mut sidecar.parts).await,
                 }
             }
             let Ok(databases) = all[0].database.databases().await else { continue };
@@ -95,6 +93,15 @@ impl Repair {
             known = databases;
         }
         sidecar.ended().await
+    }
+
+    async fn report(&mut self, reason: &str, parts: &mut Parts) {
+        if self.backoff.should_log(reason) {
+            tracing::warn!(reason, "the tables of `pillion dev` cannot be checked or recreated");
+        }
+        for part in parts.named(&self.subscriptions) {
+            subscription::report_failed_check(part, reason).await;
+        }
     }
 
     async fn check(&mut self, parts: &mut Parts) -> Result<()> {

@@ -39,11 +39,25 @@ pub(super) async fn check(part: &mut Part, database: &Database, is_implicit: boo
         part.restart().await;
     } else if may_run {
         part.start();
-    } else if part.is_running() {
-        log_standby(config, reason);
-        part.hold().await;
+    } else {
+        let status = status.clone();
+        if part.is_running() {
+            log_standby(config, reason);
+            part.hold().await;
+        }
+        status.stand_by(reason);
     }
     Ok(())
+}
+
+/// Reports why a subscription stays on hold while its database cannot be checked. `reason` is that check's error.
+pub(super) async fn report_failed_check(part: &Part, reason: &str) {
+    let Work::Subscription(config, status) = &part.work else { return };
+    if !part.is_running() {
+        // The subscription's own error has the same words as under `pillion run`.
+        let own_error = subscription::check_setup(config).await.err();
+        status.wait_for_database(own_error.map_or_else(|| reason.to_owned(), |error| error.to_string()));
+    }
 }
 
 fn log_standby(config: &SubscriptionConfig, reason: &str) {
