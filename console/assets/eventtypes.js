@@ -1,10 +1,12 @@
 // Event types: the services that handle each one, and its events that are set aside or ignored.
 
-import { Table, breakable, setChildren, tag } from "./dom.js";
+import { Table, breakable, h, setChildren, tag } from "./dom.js";
 import { count, duration } from "./format.js";
+import { pagedList, pagedTable } from "./paging.js";
 
 const STATES = {
   handled: ["handled", "good"],
+  "no-worker": ["no worker", "warn"],
   "handler-missing": ["handler missing", "warn"],
   "no-handler": ["no handler", ""],
   ignored: ["ignored", ""],
@@ -12,13 +14,39 @@ const STATES = {
 };
 // The counts of more services are added up.
 const NAMED_SERVICES_MAX = 3;
+const TYPES_WITHOUT_SEARCH = 10;
+// The server reads a long list from the database.
+const READ_AGAIN_MS = 10_000;
 
 const typeName = ({ name }) => breakable(name || "(other types)");
 const stateTag = ({ state, pausedForMs }) =>
   (state === "handled" && pausedForMs ? tag(`paused for ${duration(pausedForMs / 1000)}`, "warn") : tag(...(STATES[state] ?? [state])));
 
-// The types of one subscription.
-export function typeTable() {
+// The types of one subscription. `update` takes the response of /api/subscription.
+export function typeList(name) {
+  const table = typeTable();
+  const list = pagedList({
+    path: "api/subscription/types",
+    parameters: () => ({ name }),
+    items: "types",
+    search: "Search event types",
+    maxAgeMs: READ_AGAIN_MS,
+    show: (types, _, empty) => table.update(types, empty),
+  });
+  const bar = h("div", { class: "bar", hidden: true }, list.search);
+  let lastSummary;
+
+  function update({ types }) {
+    const summary = JSON.stringify(types.map((type) => [type.name, type.state, type.setAside, type.ignored, type.pausedForMs != null]));
+    if (summary !== lastSummary) list.invalidate();
+    lastSummary = summary;
+    bar.hidden = types.length <= TYPES_WITHOUT_SEARCH && list.search.value === "";
+    return list.update();
+  }
+  return { element: h("div", {}, bar, table.element, list.pager), update };
+}
+
+function typeTable() {
   return new Table([
     { title: "Type", node: typeName },
     { title: "State", class: "words", update: (cell, type) => setChildren(cell, [stateTag(type)]) },
@@ -29,13 +57,15 @@ export function typeTable() {
 
 // The types of all subscriptions, for the rows of `typesByName`.
 export function handlerTable() {
-  const handlers = ({ services }) => services.filter((type) => type.state === "handled").map((type) => type.service).join(", ") || "–";
-  return new Table([
+  const handler = ({ service, state }) => ({ handled: [service], "no-worker": [`${service} (no worker)`] })[state] ?? [];
+  const handlers = ({ services }) => services.flatMap(handler).join(", ") || "–";
+  const table = new Table([
     { title: "Event type", node: typeName },
     { title: "Handled by", text: handlers },
     { title: "Set aside", text: ({ services }) => counts(services, "setAside") },
     { title: "Ignored", class: "optional", text: ({ services }) => counts(services, "ignored") },
   ], { key: (row) => row.name, label: "Event types" });
+  return pagedTable(table, "Search event types", (row) => row.name);
 }
 
 export function typesByName(subscriptions) {

@@ -9,12 +9,13 @@ const NOTABLE_LAG_MS = 2_000;
 
 function connectorBadges(one) {
   const [state, tone] = stateOf(one);
+  const schedule = one.schedule?.isStale ? null : one.schedule;
   return [
     tone !== "good" && { text: state, tone },
     one.lagMs >= NOTABLE_LAG_MS && { text: `lag ${duration(one.lagMs / 1000)}`, tone: "warn" },
     one.openDeadLetters && { text: several(one.openDeadLetters, "dead letter"), tone: "bad", section: "letters" },
-    one.schedule?.failed && { text: several(one.schedule.failed, "rejected event"), tone: "bad", section: "timers" },
-    one.schedule?.waiting && { text: several(one.schedule.waiting, "scheduled event"), section: "timers" },
+    schedule?.failed && { text: several(schedule.failed, "rejected event"), tone: "bad", section: "timers" },
+    schedule?.waiting && { text: several(schedule.waiting, "scheduled event"), section: "timers" },
   ];
 }
 
@@ -23,10 +24,10 @@ function subscriptionBadges(one) {
   const missing = (one.types ?? []).reduce((sum, type) => sum + (type.state === "handler-missing" ? type.waitingKeys : 0), 0);
   return [
     tone !== "good" && { text: state, tone },
-    // The lag of a subscription that delivers is only the delay of its group's copy of the offsets.
-    tone !== "good" && one.lag && { text: `lag ${count(one.lag)}`, tone: "warn" },
+    // While it delivers, this figure is only the delay of its measurement.
+    one.state !== "delivering" && one.inTopics && { text: `${count(one.inTopics)} in topics`, tone: "warn" },
     missing && { text: `${count(missing)} without a handler`, tone: "warn", section: "types" },
-    one.failing && { text: `${count(one.failing)} failing`, tone: "bad" },
+    one.failing && { text: `${count(one.failing)} failing`, tone: "bad", section: "failing" },
     one.pending && { text: `${count(one.pending)} pending`, tone: one.oldestAgeMs >= 60_000 ? "warn" : "", section: "pending" },
   ];
 }

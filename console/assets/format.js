@@ -89,7 +89,13 @@ export function stateOf({ state, isPolling, paused, suspendedSinceMs, staleTable
 
 const subscriptionTones = { delivering: "good", starting: "warn", full: "warn", degraded: "warn", waiting: "bad", paused: "bad" };
 
-export const subscriptionState = ({ state }) => [state === "paused" ? "failed, retrying" : state, subscriptionTones[state]];
+export function subscriptionState({ state, workers, staleForMs }) {
+  const tone = subscriptionTones[state];
+  if (tone === "bad") return [state === "paused" ? "failed, retrying" : state, tone];
+  if (staleForMs != null) return ["stale", "warn"];
+  if (workers === "stopped" || workers === "never-started") return [state === "delivering" ? "no worker" : `${state}, no worker`, "warn"];
+  return [state, workers === "unknown" && tone === "good" ? "" : tone];
+}
 
 // A subscription copies its offsets to an internal group. This returns the subscription's name, or undefined for any other group.
 export const subscriptionOfGroup = (group) => group.match(/^pillion-subscription-(.+)/)?.[1];

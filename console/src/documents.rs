@@ -62,6 +62,12 @@ pub struct Subscription {
     pub name: String,
     /// The name of its state.
     pub state: String,
+    /// The reason why it is on standby.
+    pub standby_reason: Option<String>,
+    /// The state of its workers.
+    pub workers: Option<pillion_cdc::subscription::Workers>,
+    /// The time for which its database has not responded, if the numbers of its table are therefore stale.
+    pub stale_for_ms: Option<u64>,
     /// Its database, without the password.
     pub database: String,
     /// The table of events.
@@ -80,7 +86,9 @@ pub struct Subscription {
     pub failing: Option<u64>,
     /// The events that their handler has postponed.
     pub postponed: Option<u64>,
-    /// The backlog that is not in the table yet. It counts offsets, which include the markers of transactions.
+    /// The discarded events that it remembers.
+    pub discarded: Option<u64>,
+    /// The backlog that is not in the table yet, as [`pillion_cdc::subscription::backlog_in_topics`] defines it.
     pub in_topics: Option<u64>,
     /// The age of the oldest unhandled event.
     pub oldest_age_ms: Option<u64>,
@@ -106,6 +114,8 @@ pub struct Schedule {
     pub failed: u64,
     /// The delay of the oldest due event, or 0.
     pub overdue_seconds: f64,
+    /// Whether the table cannot be read, so that the numbers of its events are the last known ones.
+    pub is_stale: bool,
     /// Whether an error prevents all releases although the connector streams.
     pub is_blocked: bool,
     /// Messages for an operator.
@@ -129,6 +139,8 @@ pub struct Recurring {
     pub time_zone: String,
     /// The time of the first run that has not been sent, in milliseconds since 1970. `None` until the connector has started.
     pub next_run_ms: Option<i64>,
+    /// The reason why its runs are not being sent.
+    pub error: Option<String>,
 }
 
 /// The broker's backups.

@@ -250,10 +250,9 @@ impl Guard {
             "/api/traces" | "/api/captured-tables" | "/api/subscriptions" | "/api/subscription" => Cost::View,
             "/api/share-group" | "/api/replica-set" | "/api/dismiss" => Cost::View,
             "/api/subscription/events" | "/api/connector/timers" => Cost::View,
+            "/api/subscription/failing" | "/api/subscription/discarded" | "/api/subscription/types" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
-            "/api/topics" | "/api/groups" | "/api/topic/groups" | "/api/flow" if self.watched.broker().is_some() => {
-                Cost::View
-            }
+            "/api/topics" | "/api/groups" | "/api/flow" if self.watched.broker().is_some() => Cost::View,
             _ if path.starts_with("/api/") => Cost::Search,
             _ => return None,
         })

@@ -14,19 +14,23 @@ const OVERDUE: Duration = Duration::from_secs(60);
 
 /// `None` without `schedule.table`, and on a replica set's follower.
 pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option<Schedule> {
-    let ScheduleStatus { table, released, waiting, failed, overdue, error, .. } = connector.status.schedule_status()?;
+    let status = connector.status.schedule_status()?;
+    let is_stale = !status.is_current();
+    let ScheduleStatus { table, released, waiting, failed, overdue, error, .. } = status;
     // A connector that does not stream is a standby, or reports its own problem.
     let is_streaming = connector.status.snapshot().state == State::Streaming;
     let problems =
         connector.status.schedule_tables().into_iter().flat_map(|it| problems(it, is_streaming, watched)).collect();
     let (table, overdue_seconds, is_blocked) =
         (table.to_string(), overdue.as_secs_f64(), is_streaming && error.is_some());
-    let recurring = connector.status.recurring_events().into_iter().map(recurring).collect();
-    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked, problems, recurring })
+    let recurring = connector.status.recurring_events().into_iter().map(|status| recurring(status, watched)).collect();
+    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_stale, is_blocked, problems, recurring })
 }
 
-fn recurring(RecurringStatus { name, event_type, cron, time_zone, next_run_ms, .. }: RecurringStatus) -> Recurring {
-    Recurring { name, event_type, cron, time_zone, next_run_ms }
+fn recurring(status: RecurringStatus, watched: &Watched) -> Recurring {
+    let RecurringStatus { name, event_type, cron, time_zone, next_run_ms, error, .. } = status;
+    let error = error.map(|error| watched.shown_error(&error));
+    Recurring { name, event_type, cron, time_zone, next_run_ms, error }
 }
 
 fn problems(status: ScheduleStatus, is_streaming: bool, watched: &Watched) -> Vec<String> {

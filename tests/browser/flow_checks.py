@@ -72,9 +72,10 @@ async def finds_one_key(page, table, key):
     """The key is beyond the end of the list."""
     await page.has(50, f"{table} tbody tr")
     assert key not in await page.texts(f"{table} a")
-    await page.fill("main input[type=search]", "it's \\ absent")
-    await page.shows("No event with this key")
-    await page.fill("main input[type=search]", key)
+    search = f".events:has({table}) input[type=search]"
+    await page.fill(search, "it's \\ absent")
+    await page.shows("Nothing matches")
+    await page.fill(search, key)
     await page.has(1, f"{table} tbody tr")
     await page.shows(key, table)
 
@@ -184,6 +185,7 @@ async def check_the_flow_of_a_new_project_leads_to_retry_discard_and_replay(brow
         await page.click("1 failing", ".flow a")
         await page.click("Retry", f"{FAILING} button")
         await page.click("Retry now")
+        await page.click("Close", "dialog button")
         await page.shows("is ready for a worker", FAILING)
         await page.click("Discard", f"{FAILING} button")
         await page.click("Discard event")
@@ -191,6 +193,7 @@ async def check_the_flow_of_a_new_project_leads_to_retry_discard_and_replay(brow
         await page.open("")
         await page.click("1 dead letter", ".flow a")
         await page.click("Replay", ".letters button")
+        await page.has(1, "dialog [name=aggregatetype]")
         await page.fill("dialog [name=aggregatetype]", "shipment")
         await page.click("Replay now")
         await project.received("orders", 1)

@@ -41,7 +41,8 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
             await page.fits("subscription")
             await page.click("Retry", f"{FAILING} button")
             await page.click("Retry now")
-            await page.has(0, "main dialog")
+            await page.shows("no worker is running", "dialog")
+            await page.click("Close", "dialog button")
             assert sql(f"select retry_at <= now() from received_events where seq = {seq}") == "t"
             await page.click("Discard", f"{FAILING} button")
             await page.shows(TOPIC, "dialog")
@@ -49,7 +50,7 @@ async def check_a_subscriptions_failing_event_is_retried_and_discarded(browser, 
             await sound(browser, pillion.url)
             await page.click("Discard event")
             await page.shows("No event is failing")
-            await page.has(0, ".notice")
+            await page.has(0, ".notice.bad")
             await page.click("pillion-subscription-dev")
             await page.shows("pillion subscription reset dev")
             await page.has(0, ".heading button")
@@ -81,7 +82,7 @@ async def check_event_types_are_listed_and_an_event_is_redelivered(browser, prog
             await page.fits("redeliver-event")
             await sound(browser, pillion.url)
             await page.click("Redeliver event")
-            await page.shows("pending", ".story")
+            await page.shows("waiting for a worker", ".story")
 
 
 async def check_a_connector_shows_its_scheduled_events(browser, program, pictures):

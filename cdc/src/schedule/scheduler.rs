@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_postgres::error::SqlState;
 
 use super::peers::PeerWaits;
 use super::plan::{Destination, Plan};
@@ -260,6 +261,7 @@ impl Scheduler {
     async fn count(&mut self, client: &Client) -> Result<(), ScheduleError> {
         if self.quiet.is_some() && std::mem::replace(&mut self.counted, self.quiet) == self.quiet {
             self.count_at = Instant::now() + COUNT_INTERVAL;
+            self.status.counted_at = Some(Instant::now().into_std());
             return Ok(());
         }
         let failed_before = self.status.failed;
@@ -269,9 +271,16 @@ impl Scheduler {
             tracing::warn!(reason = report::rejections(&self.status), "scheduled events have failed");
         }
         match counted {
+            Ok(()) => {}
             // The table may be about to be created. Otherwise the release names the problem, with its fix.
-            Err(error) if !error.is_retryable() => Ok(()),
-            counted => Ok(counted?),
+            Err(error) if error.sql_state() == Some(&SqlState::UNDEFINED_TABLE) => {
+                (self.status.waiting, self.status.failed, self.status.overdue) = Default::default();
+                self.status.failures.clear();
+            }
+            Err(error) if !error.is_retryable() => return Ok(()),
+            Err(error) => return Err(error.into()),
         }
+        self.status.counted_at = Some(Instant::now().into_std());
+        Ok(())
     }
 }

@@ -2,12 +2,15 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
 use super::{Lineage, Shared, State, Status};
 use crate::postgres::{Lsn, TableName};
+
+/// The age from which a table's numbers are stale. They are confirmed every second.
+const STALE_TIME: Duration = Duration::from_secs(10);
 
 /// A table of scheduled events. While it cannot be read, the numbers are the last known ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,9 +31,16 @@ pub struct ScheduleStatus {
     pub error: Option<String>,
     /// Another connector whose earlier events are being published first.
     pub awaited_connector: Option<String>,
+    /// The time at which a running connector last confirmed the numbers.
+    pub counted_at: Option<Instant>,
 }
 
 impl ScheduleStatus {
+    /// Whether a running connector has confirmed the numbers recently.
+    pub fn is_current(&self) -> bool {
+        self.counted_at.is_some_and(|time| time.elapsed() < STALE_TIME)
+    }
+
     /// Whether the error only says that the connector was not publishing. It lingers briefly after a start.
     pub fn awaits_connector(&self) -> bool {
         self.error.as_ref().is_some_and(|error| error.starts_with(CONNECTOR_STATE))
@@ -38,7 +48,17 @@ impl ScheduleStatus {
 
     pub(crate) fn new(table: TableName) -> ScheduleStatus {
         let (released, waiting, failed, failures, overdue, error, awaited_connector) = Default::default();
-        ScheduleStatus { table, released, waiting, failed, failures, overdue, error, awaited_connector }
+        ScheduleStatus {
+            table,
+            released,
+            waiting,
+            failed,
+            failures,
+            overdue,
+            error,
+            awaited_connector,
+            counted_at: None,
+        }
     }
 
     /// Adds another table's events to this one's.
@@ -46,6 +66,7 @@ impl ScheduleStatus {
         self.waiting += other.waiting;
         self.failed += other.failed;
         self.failures.extend(other.failures);
+        self.counted_at = self.counted_at.min(other.counted_at);
         ScheduleStatus { overdue: self.overdue.max(other.overdue), error: self.error.or(other.error), ..self }
     }
 }

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
+use super::workers::{self, Workers};
 use crate::postgres::quoting::text_array;
 
 /// The most types that a running subscription keeps in memory.
-pub(super) const WATCHED_TYPES_MAX: u32 = 300;
+pub const WATCHED_TYPES_MAX: u32 = 300;
 /// The most keys that are counted for a missing handler.
 pub const WAITING_KEYS_MAX: u64 = 1000;
 /// The most types that the table can have.
@@ -25,6 +26,8 @@ pub struct EventTypes {
     pub all: Vec<EventType>,
     /// Whether a worker has named its types. Until then, every event is stored.
     pub are_named: bool,
+    /// Whether a worker is running.
+    pub workers: Workers,
 }
 
 /// One event type in one subscription.
@@ -57,9 +60,11 @@ pub struct EventType {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TypeState {
-    /// A worker requests it, or did so until all workers stopped.
+    /// A running worker requests it.
     #[default]
     Handled,
+    /// A worker requested it until all workers stopped.
+    NoWorker,
     /// A worker has requested it before, but the running ones do not. Its events hold up their keys.
     HandlerMissing,
     /// No worker has ever requested it. Its events are set aside for seven days.
@@ -75,6 +80,7 @@ impl TypeState {
     pub fn text(self) -> &'static str {
         match self {
             Self::Handled => "handled",
+            Self::NoWorker => "no worker",
             Self::HandlerMissing => "handler missing",
             Self::NoHandler => "no handler",
             Self::Ignored => "ignored",
@@ -91,7 +97,12 @@ impl EventType {
 
     /// Whether the service has or had a handler for it, and has not given that up.
     pub fn is_expected(&self) -> bool {
-        matches!(self.state, TypeState::Handled | TypeState::HandlerMissing)
+        self.has_handler() || self.state == TypeState::HandlerMissing
+    }
+
+    /// Whether the workers that run, or that ran last, have a handler for it.
+    pub fn has_handler(&self) -> bool {
+        matches!(self.state, TypeState::Handled | TypeState::NoWorker)
     }
 
     /// The time for which its events have waited for a missing handler.
@@ -122,16 +133,18 @@ impl EventTypes {
                 LATERAL (SELECT CASE WHEN is_given_up THEN 'ignored-by-command'
                     WHEN requested_at IS NULL THEN CASE WHEN is_set_aside OR skipped = 0 THEN 'no-handler' ELSE 'ignored' END
                     WHEN requested_at <= (SELECT requested_at FROM {table_workers}) - interval '1 minute' THEN 'handler-missing'
+                    WHEN (SELECT requested_at FROM {table_workers}) <= now() - {running_time} THEN 'no-worker'
                     ELSE 'handled' END AS state) t,
                 LATERAL (SELECT count(*) AS keys, min(received_at) AS since FROM (SELECT e.received_at FROM {table} e
                     WHERE state = 'handler-missing' AND e.ready_at IS NOT NULL AND {indexed_type} = name LIMIT {keys_max}) e) waiting
              WHERE name <> '' OR skipped > 0
              ORDER BY catching_up_since IS NULL, requested_at IS NULL, is_set_aside IS NOT TRUE, skipped DESC, name",
         ).replace("{keys_max}", &WAITING_KEYS_MAX.to_string());
-        let workers = database.name("_workers");
+        let (requests, workers) = (database.name("_workers"), workers::query(database));
         let query = format!(
             "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
-             SELECT json_build_object('are_named', EXISTS (TABLE {workers}), 'all', ARRAY({types} LIMIT {limit}))"
+             SELECT json_build_object('are_named', EXISTS (TABLE {requests}), 'workers', ({workers}),
+                'all', ARRAY({types} LIMIT {limit}))"
         );
         database.value(&query).await
     }
@@ -162,7 +175,7 @@ mod tests {
     fn only_a_known_type_whose_events_are_not_stored_is_unwanted() {
         let types = |are_named, state| {
             let event_type = EventType { name: "Refunded".to_owned(), state, ..EventType::default() };
-            EventTypes { all: vec![event_type], are_named }
+            EventTypes { all: vec![event_type], are_named, ..EventTypes::default() }
         };
         assert!(types(true, TypeState::NoHandler).is_unwanted(b"Refunded"));
         assert!(!types(true, TypeState::NoHandler).is_unwanted(b"Placed"));

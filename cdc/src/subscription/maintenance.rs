@@ -37,7 +37,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<!> {
     let database = Database::open(config).await?;
     let [mut active, mut interrupted] = [Instant::now(); 2];
-    let activity = || status.update(|status| (status.state, status.delivered, status.sessions));
+    let activity = || status.update(|status| (status.state, status.delivered, status.sessions, status.redeliveries));
     let tidy = database.sql("SELECT to_json({table_tidy}())");
     let mut was_idle = false;
     let mut monitor = Monitor::new();
@@ -52,6 +52,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         let Reading { is_empty, is_stuck } = monitor.update(&database, status).await?;
         // Deleted rows that an old snapshot keeps make a round slower, and so less frequent.
         let next = if is_tidy { started + (upkeep_time * 50).clamp(INTERVAL, INTERVAL_MAX) } else { started };
+        expect_reading(status, next);
         let (state, error) = status.update(|it| (it.state, it.error.clone().filter(|_| it.state == Paused)));
         if matches!(state, Paused | Delivering | Degraded | Full) {
             record_liveness(&database, error.as_deref()).await?;
@@ -69,6 +70,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             is_empty && !status.event_types().is_catching_up() && state == Delivering && Instant::now() < next;
         tokio::time::sleep_until(next).await;
         while may_rest && activity() == before && started.elapsed() < IDLE_INTERVAL_MAX.min(active.elapsed() / 4) {
+            expect_reading(status, Instant::now() + INTERVAL);
             sleep(INTERVAL).await;
             may_rest = status.event_types().all.is_empty() || !update_types(&database, status).await?;
         }
@@ -77,6 +79,11 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             active = Instant::now();
         }
     }
+}
+
+/// Lets the status notice a database that has stopped responding, long before the statement times out.
+fn expect_reading(status: &SubscriptionStatus, due_at: Instant) {
+    status.update(|status| status.reading_due_at = Some(due_at.max(Instant::now()).into_std()));
 }
 
 /// Puts the event types into the status, and returns whether one is catching up.
@@ -109,7 +116,8 @@ async fn prune(database: &Database<'_>, deadline: Instant) -> Result<()> {
         )
     };
     let ids = config.id_retention.and_then(|retention| config.senders.extend(retention));
-    let tables = std::iter::once(("_checkpoints", history)).chain(ids.map(|retention| ("_ids", retention)));
+    let tables = [("_checkpoints", history), ("_history", history)];
+    let tables = tables.into_iter().chain(ids.map(|retention| ("_ids", retention)));
     let mut statements = Vec::from_iter(tables.map(|(suffix, retention)| {
         let table = database.name(suffix);
         let expired = expired(&table, retention);

@@ -69,7 +69,7 @@ impl Monitor {
         if has_undone {
             undone_events::forget_repeated(database).await?;
         }
-        if queue.pending > LARGE_TABLE_EVENTS {
+        if queue.pending + queue.discarded > LARGE_TABLE_EVENTS {
             self.next_reading = started + PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         }
 

@@ -3,7 +3,6 @@
 use pillion_client::lag::PartitionLag;
 use pillion_client::reset::{Planned, Target};
 use pillion_client::{Admin, Client, GroupMetadata, IsolationLevel, reset};
-use serde::Serialize;
 
 use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
@@ -11,11 +10,12 @@ use super::database::Database;
 use super::error::Result;
 use super::expiry::{ExpiredTopic, expired_topics};
 use super::position::Log;
+use super::redelivery_sql::{mark_skipped, mark_waiting};
 use super::session::committed;
 use super::staging::{self, CONTENT, Staging, TABLE};
 use super::store::{self, Store};
 use super::topics::{self, Topics};
-use super::{repeats, schema};
+use super::{history, repeats, schema};
 
 /// A subscription's place in its topics.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ pub struct Offsets {
 }
 
 /// A subscription's place in one partition.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct PartitionOffsets {
     /// The topic's name.
     pub topic: String,
@@ -39,10 +39,9 @@ pub struct PartitionOffsets {
     pub partition: i32,
     /// The next offset to deliver; `None` until the subscription has started on this partition.
     pub offset: Option<i64>,
-    /// The number of offsets up to the high watermark, which includes transaction markers.
-    pub lag: i64,
+    /// Whether it has read everything up to the high watermark.
+    pub is_at_end: bool,
     /// The high watermark.
-    #[serde(skip)]
     pub end: i64,
 }
 
@@ -68,12 +67,12 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
             .problems
             .extend(position.as_ref().and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
         let offset = position.map(|position| position.next_offset);
-        let lag = (log.end - offset.unwrap_or(log.start)).max(0);
+        let is_at_end = offset.unwrap_or(log.start) >= log.end;
         offsets.partitions.push(PartitionOffsets {
             topic: log.topic,
             partition: log.partition,
             offset,
-            lag,
+            is_at_end,
             end: log.end,
         });
     }
@@ -203,6 +202,12 @@ async fn prepare_repeats(
     staging.finish().await?;
 
     let mut statements = vec![format!("SELECT {}", schema::lock(&database.config.table))];
+    if forgets {
+        let was_finished = format!("c.history IS DISTINCT FROM 'still-waiting' AND c.hash IN (SELECT hash FROM {ids})");
+        statements.push(mark_skipped(database));
+        statements.push(mark_waiting(database, "still-waiting"));
+        statements.push(history::note_redeliveries(database, &was_finished));
+    }
     statements.push(match forgets {
         true => format!("DELETE FROM {ids} i USING {TABLE} c WHERE i.hash = c.hash"),
         false => format!("DELETE FROM {TABLE} c USING {ids} i WHERE i.hash = c.hash"),

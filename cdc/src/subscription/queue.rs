@@ -10,14 +10,19 @@ use super::error::Result;
 use super::filling::Filling;
 use super::handlers::Holder;
 use super::undone_events::{self, UndoneEvents};
+use crate::shortened;
 
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`. It has placeholders.
-pub(super) const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
+pub(super) const FIELDS: &str = r#"e.seq, left(e.id, 201) AS id, left(e.type, 201) AS type, left(e.key, 201) AS key, e.topic,
     e.partition, e.record_offset AS offset, e.attempts, left(nullif(e.error, ''), 2000) AS error, {is_failing} AS "isFailing",
     greatest(extract(epoch FROM now() - e.received_at) * 1000, 0)::bigint AS "ageMs",
     greatest(extract(epoch FROM now() - least(e.record_time, e.received_at)) * 1000, 0)::bigint AS "sentAgeMs",
     (extract(epoch FROM least(greatest(e.retry_at, now()), now() + '100 years') - now()) * 1000)::bigint AS "retryInMs",
     (extract(epoch FROM {resume_time} - now()) * 1000)::bigint AS "postponedForMs""#;
+
+/// The field `backlog` of a [`QueuedEvent`], for a row `e` that is the first of its key. It has placeholders.
+pub(super) const KEY_BACKLOG: &str =
+    "(SELECT count(*) FROM {table} later WHERE later.lane = e.lane) - (e.lane IS NOT NULL)::int AS backlog";
 
 /// A query for the number of the event that has waited longest since any delay. It compares the oldest failing event with
 /// the first event of each queue, so it never reads the events that wait for a postponed one.
@@ -43,6 +48,9 @@ pub struct Queue {
     /// The number of events that their handler has postponed, without those that only wait for a paused type.
     #[serde(default)]
     pub postponed: u64,
+    /// The number of discarded events that the subscription remembers. They are no longer in the table.
+    #[serde(default)]
+    pub discarded: u64,
     /// The oldest event.
     pub oldest: Option<QueuedEvent>,
     /// The longest waiting of the events that are due. It is read only if a handler has delayed the oldest one.
@@ -63,18 +71,20 @@ pub struct Queue {
     pub handled_undone: Option<UndoneEvents>,
 }
 
-/// An event without its payload. Its texts are users' data, and are shortened.
+/// An event without its payload. Its texts are users' data, and end with an ellipsis if they are shortened.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueuedEvent {
     /// The primary key.
     pub seq: i64,
     /// The event's id.
+    #[serde(default, deserialize_with = "shortened::name")]
     pub id: Option<String>,
     /// The event's type.
-    #[serde(rename = "type")]
+    #[serde(rename = "type", default, deserialize_with = "shortened::name")]
     pub event_type: Option<String>,
     /// The record's key.
+    #[serde(default, deserialize_with = "shortened::name")]
     pub key: Option<String>,
     /// The record's topic.
     pub topic: String,
@@ -85,6 +95,7 @@ pub struct QueuedEvent {
     /// The number of recorded failures.
     pub attempts: i32,
     /// The handler's last error.
+    #[serde(default, deserialize_with = "shortened::message")]
     pub error: Option<String>,
     /// Whether its last attempt has failed. A postponement ends that, and keeps `attempts`.
     #[serde(default)]
@@ -158,21 +169,20 @@ impl Queue {
 
     pub(super) async fn read(database: &Database<'_>, limit: u32) -> Result<Self> {
         // The counts read only the indexes.
-        let backlog =
-            "(SELECT count(*) FROM {table} later WHERE later.lane = e.lane) - (e.lane IS NOT NULL)::int AS backlog";
         let lists = database.sql(&format!(
-            r#"WITH failing AS MATERIALIZED (SELECT seq, {backlog} FROM {{table}} e WHERE {{is_failing}}),
+            r#"WITH failing AS MATERIALIZED (SELECT seq, {KEY_BACKLOG} FROM {{table}} e WHERE {{is_failing}}),
                 postponed AS MATERIALIZED (SELECT seq FROM {{table}} e WHERE {{is_postponed}}),
-                oldest AS MATERIALIZED (SELECT {FIELDS}, {backlog} FROM {{table}} e ORDER BY seq LIMIT 1)
+                oldest AS MATERIALIZED (SELECT {FIELDS}, {KEY_BACKLOG} FROM {{table}} e ORDER BY seq LIMIT 1)
              SELECT json_build_object('pending', (SELECT count(*) FROM {{table}}), 'failing', (SELECT count(*) FROM failing),
                 'postponed', (SELECT count(*) FROM postponed), 'oldest', (SELECT r FROM oldest r),
-                'firstDue', (SELECT (SELECT r FROM (SELECT {FIELDS}, {backlog} FROM {{table}} e WHERE seq = ({FIRST_DUE})) r)
+                'discarded', (SELECT count(*) FROM {{table_skipped}} WHERE discard IS NOT NULL),
+                'firstDue', (SELECT (SELECT r FROM (SELECT {FIELDS}, {KEY_BACKLOG} FROM {{table}} e WHERE seq = ({FIRST_DUE})) r)
                     FROM oldest WHERE "postponedForMs" > -"ageMs"),
                 'failingEvents', ARRAY(SELECT to_json(r) FROM (
                     SELECT {FIELDS}, backlog FROM (SELECT * FROM failing ORDER BY backlog DESC, seq LIMIT {limit}) f
                     JOIN {{table}} e USING (seq)) r ORDER BY backlog DESC, seq),
                 'postponedEvents', ARRAY(SELECT to_json(r) FROM (
-                    SELECT {FIELDS}, {backlog} FROM (SELECT * FROM postponed ORDER BY seq LIMIT {limit}) p
+                    SELECT {FIELDS}, {KEY_BACKLOG} FROM (SELECT * FROM postponed ORDER BY seq LIMIT {limit}) p
                     JOIN {{table}} e USING (seq)) r ORDER BY seq)"#
         ));
         let [held, handled] = ["held", "handled"].map(|state| undone_events::summary(database, state));

@@ -85,10 +85,10 @@ impl ReceivedUntil {
     fn observe(&mut self, time: SystemTime, partitions: &[PartitionOffsets]) {
         let key = |partition: &PartitionOffsets| (partition.topic.clone(), partition.partition);
         let has_reached = |sample: &mut Sample| {
-            let is_at_end = |it: &PartitionOffsets| it.offset >= sample.ends.get(&key(it)).copied();
-            partitions.iter().all(|partition| partition.lag == 0 || is_at_end(partition))
+            let has_passed = |it: &PartitionOffsets| it.offset >= sample.ends.get(&key(it)).copied();
+            partitions.iter().all(|partition| partition.is_at_end || has_passed(partition))
         };
-        if partitions.iter().all(|partition| partition.lag == 0) {
+        if partitions.iter().all(|partition| partition.is_at_end) {
             (self.time, self.awaited) = (Some(time), None);
             return;
         }
@@ -96,7 +96,7 @@ impl ReceivedUntil {
             self.time = Some(sample.time);
         }
         self.awaited.get_or_insert_with(|| {
-            let lagging = partitions.iter().filter(|partition| partition.lag > 0);
+            let lagging = partitions.iter().filter(|partition| !partition.is_at_end);
             Sample { time, ends: lagging.map(|partition| (key(partition), partition.end)).collect() }
         });
     }
@@ -113,8 +113,8 @@ mod tests {
         let times = [(None, 10), (Some(9), 20), (Some(10), 30), (Some(29), 40), (Some(40), 40), (Some(40), 50)].map(
             |(offset, end)| {
                 second += 1;
-                let lag = end - offset.unwrap_or(0);
-                let partition = PartitionOffsets { topic: "orders".to_owned(), partition: 0, offset, lag, end };
+                let is_at_end = offset == Some(end);
+                let partition = PartitionOffsets { topic: "orders".to_owned(), partition: 0, offset, is_at_end, end };
                 received.observe(SystemTime::UNIX_EPOCH + Duration::from_secs(second), &[partition]);
                 received.time.map(|time| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs())
             },

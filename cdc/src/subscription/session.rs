@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::anchor::positions_at;
+use super::backlog::{self, PartitionLag};
 use super::catch_up::CatchUp;
 use super::config::SubscriptionConfig;
 use super::database::Database;
@@ -250,6 +251,7 @@ impl Session<'_> {
     /// This also notices an unreachable cluster, which the consumer retries without an error.
     async fn watch_topics(&self, topics: &Topics, findings: &Findings) -> Result<!> {
         let (mut interval, mut last_slow_check) = (CHECK_INTERVAL, Instant::now());
+        let mut lag_client = None;
         loop {
             sleep(interval).await;
             let started = Instant::now();
@@ -262,7 +264,8 @@ impl Session<'_> {
                 if findings.have_changed(&self.client).await? {
                     self.topics_changed.cancel();
                 }
-                self.measure_lag().await;
+                // The check of the topics reports an unreachable cluster and a deleted topic.
+                lag_client = Box::pin(self.measure_lag(lag_client)).await.ok().flatten();
                 last_slow_check = Instant::now();
             }
             // A large cluster is listed less often.
@@ -271,21 +274,25 @@ impl Session<'_> {
     }
 
     /// Asks a cluster in another process for the ends of the topics. A broker in this process reports the lag by itself.
-    async fn measure_lag(&self) {
+    /// Returns the client for the next measurement.
+    async fn measure_lag(&self, client: Option<Client>) -> Result<Option<Client>> {
         if self.status.update(|it| it.is_lag_reported) {
-            return;
+            return Ok(None);
         }
-        let (offsets, mut lag) = (self.offsets.lock().clone(), 0);
-        for partitions in offsets.chunk_by(|one, other| one.topic == other.topic) {
-            // The check of the topics reports a deleted one.
-            let Ok(ends) = self.client.admin().list_stable_offsets(&partitions[0].topic).await else { return };
-            let lag_of = |stored: &CommittedOffset| {
-                let end = ends.iter().find(|end| end.partition == stored.partition)?.offset?;
-                u64::try_from(end - stored.offset).ok()
-            };
-            lag += partitions.iter().filter_map(lag_of).sum::<u64>();
-        }
+        let client = match client {
+            Some(client) => client,
+            None => topics::connect_as_consumer(self.config).await?,
+        };
+        let unmeasured = |stored: &CommittedOffset| PartitionLag {
+            topic: stored.topic.clone(),
+            partition: stored.partition,
+            offset: Some(stored.offset),
+            lag: 0,
+        };
+        let partitions = self.offsets.lock().iter().map(unmeasured).collect();
+        let lag = backlog::measure(&client.admin(), partitions).await?.iter().map(|partition| partition.lag).sum();
         self.status.update(|it| it.set_lag(lag));
+        Ok(Some(client))
     }
 
     /// The group serves lag monitoring and reveals lost tables. Its failures do not affect delivery.

@@ -16,13 +16,23 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most partitions that a pattern may add to those of the named topics.
 const MATCHED_PARTITIONS_MAX: usize = 2000;
 
+/// A client that reads the real logs, with their transaction markers.
 pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
+    connect_with(config, true).await
+}
+
+/// A client for which a partition ends where it does for other consumers.
+pub(super) async fn connect_as_consumer(config: &SubscriptionConfig) -> Result<Client> {
+    connect_with(config, false).await
+}
+
+async fn connect_with(config: &SubscriptionConfig, reads_whole_log: bool) -> Result<Client> {
     let config = ClientConfig {
         bootstrap_servers: config.bootstrap_servers.clone(),
         client_id: config.group(),
         security: config.security.clone(),
         request_timeout: REQUEST_TIMEOUT,
-        reads_whole_log: true,
+        reads_whole_log,
         ..ClientConfig::default()
     };
     Ok(Client::connect(config).await?)

@@ -9,7 +9,7 @@ use crate::postgres::quoting::literal;
 /// The version in the first line of each worker. Raise it in all of them with any change that running ones should get.
 pub const WORKER_VERSION: u32 = 3;
 /// A worker notes its version every ten seconds.
-const RUNNING_SECONDS: u32 = 30;
+pub(super) const RUNNING_SECONDS: u32 = 30;
 
 /// The oldest version among the running workers. It is `None` if no worker has noted a version.
 ///

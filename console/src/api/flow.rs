@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::Api;
 use super::error::ApiError;
-use crate::backlog::uncommitted_total;
+use crate::history::TOPICS_OF_GROUP;
 use crate::memory::Reservation;
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector};
@@ -47,7 +47,7 @@ struct Party {
     name: String,
     /// Indexes into [`Flow::topics`].
     topics: Vec<usize>,
-    /// The offsets that a receiver has not read.
+    /// The offsets that a group has not read.
     #[serde(skip_serializing_if = "Option::is_none")]
     lag: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,23 +129,21 @@ impl Flow {
         flow
     }
 
-    /// Adds the groups with the most lag. A subscription's own group only adds its lag to the subscription.
+    /// Adds the groups with the most lag. A subscription's own group only names its topics, for a viewer who may not see its settings.
     fn add_groups(&mut self, watched: &Watched, broker: &BrokerObserver) {
         let subscriptions = watched.subscriptions();
         let own_groups =
             Vec::from_iter(subscriptions.iter().take(self.subscriptions.len()).map(|one| one.config.group()));
         let mut examined = 0;
-        let total = broker.visit_groups(&|_| true, 0, TOPICS_MAX, &mut |group, _| {
-            let lag: u64 = group.topics.iter().map(|topic| topic.lag).sum();
+        let total = broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
+            let lag = group.lag();
             let names = group.topics.iter().map(|read| read.topic.as_str());
             if let Some(index) = own_groups.iter().position(|name| *name == group.name) {
-                self.subscriptions[index].lag = Some(lag);
                 if !watched.permits(Role::Operator) {
                     self.subscriptions[index].topics = names.filter_map(|name| self.add_topic(name)).collect();
                 }
             } else if group.members > 0 || !group.topics.is_empty() {
                 let topics = names.filter_map(|name| self.add_topic(name)).collect();
-                let lag = lag + uncommitted_total(broker, &group, TOPICS_MAX).unsigned_abs();
                 self.add_group(Party { name: group.name, topics, lag: Some(lag), members: Some(group.members) });
             }
             examined += 1;

@@ -1,4 +1,4 @@
-//! Lists the events that wait in a service's database: a subscription's pending events, and a connector's timers.
+//! Lists the events in a service's database: a subscription's pending, failing and discarded events, and a connector's timers.
 //!
 //! No total is returned, because it would tell a user whether a denied topic has a key.
 
@@ -9,8 +9,9 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use pillion_cdc::paging::{Cursor, Page, PageRequest};
 use pillion_cdc::schedule::timers;
-use pillion_cdc::subscription::pending_events;
+use pillion_cdc::subscription::{Listed, discarded_events, pending_events};
 use pillion_trace_context::clock::now_ms;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -20,38 +21,66 @@ use super::rows::{Rows, respond};
 use super::{Api, connectors, subscriptions};
 use crate::memory::Reservation;
 
-const EVENTS_MAX: usize = 50;
-const KEY_BYTES_MAX: usize = 1024;
-const READ_TIME_MAX: Duration = Duration::from_secs(5);
+const EVENTS_DEFAULT: usize = 50;
+/// An event may take 10 KB, which a page holds about four times.
+const EVENTS_MAX: usize = 100;
+const SEARCH_BYTES_MAX: usize = 4096;
+const READ_TIME_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Listing {
     name: String,
-    /// An empty key selects all events.
     #[serde(default)]
-    key: String,
+    search: String,
+    resume: Option<String>,
+    limit: Option<usize>,
 }
 
 impl Listing {
-    fn key(&self) -> Result<&str, ApiError> {
-        if self.key.len() > KEY_BYTES_MAX || self.key.contains('\0') {
-            return Err(ApiError::bad(format!("expected a key of at most {KEY_BYTES_MAX} bytes of text")));
+    fn request(&self) -> Result<PageRequest, ApiError> {
+        if self.search.len() > SEARCH_BYTES_MAX || self.search.contains('\0') {
+            return Err(ApiError::bad(format!(
+                "expected a key, an id or a type of at most {SEARCH_BYTES_MAX} bytes of text"
+            )));
         }
-        Ok(&self.key)
+        let after = self.resume.as_deref().map(str::parse::<Cursor>).transpose();
+        Ok(PageRequest {
+            search: self.search.clone(),
+            after: after.map_err(|error| ApiError::bad(error.to_string()))?,
+            limit: self.limit.unwrap_or(EVENTS_DEFAULT).clamp(1, EVENTS_MAX),
+        })
     }
 }
 
 /// Handles `/api/subscription/events`.
-pub(super) async fn of_subscription(
+pub(super) async fn pending(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(listing): Query<Listing>,
+) -> Result<Response, ApiError> {
+    in_table(&api, &memory, &listing, Listed::Pending).await
+}
+
+/// Handles `/api/subscription/failing`.
+pub(super) async fn failing(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(listing): Query<Listing>,
+) -> Result<Response, ApiError> {
+    in_table(&api, &memory, &listing, Listed::Failing).await
+}
+
+/// Handles `/api/subscription/discarded`.
+pub(super) async fn discarded(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
     Query(listing): Query<Listing>,
 ) -> Result<Response, ApiError> {
     let config = subscriptions::find(&api, &listing.name)?.config;
-    let mut events = read(&api, pending_events(&config, listing.key()?, EVENTS_MAX + 1)).await?;
     let denied = api.watched.viewer().denied();
-    events.retain(|pending| !denied.hides(Some(&pending.event.topic)));
-    Ok(page(&api, &memory, &events))
+    let shows_topic = |topic: &str| !denied.hides(Some(topic));
+    let page = read(&api, discarded_events(&config, &listing.request()?, &shows_topic)).await?;
+    Ok(respond_with(&api, &memory, &page))
 }
 
 /// Handles `/api/connector/timers`.
@@ -60,14 +89,15 @@ pub(super) async fn of_connector(
     Extension(memory): Extension<Reservation>,
     Query(listing): Query<Listing>,
 ) -> Result<Response, ApiError> {
-    let config = connectors::find(&api, &listing.name)?.handle;
-    let mut events = read(&api, timers(&config, listing.key()?, EVENTS_MAX + 1)).await?;
+    let connector = connectors::find(&api, &listing.name)?.handle;
     let denied = api.watched.viewer().denied();
-    events.retain(|timer| !denied.hides(timer.topic.as_deref()));
-    Ok(page(&api, &memory, &events))
+    let shows_topic = |topic: Option<&str>| !denied.hides(topic);
+    let page = read(&api, timers(&connector, &listing.request()?, &shows_topic)).await?;
+    Ok(respond_with(&api, &memory, &page))
 }
 
-async fn read<T>(api: &Api, query: impl Future<Output = Result<T, impl Display>>) -> Result<T, ApiError> {
+/// Runs a query in a service's database, within a time limit.
+pub(super) async fn read<T>(api: &Api, query: impl Future<Output = Result<T, impl Display>>) -> Result<T, ApiError> {
     match tokio::time::timeout(READ_TIME_MAX, query).await {
         Ok(Ok(found)) => Ok(found),
         Ok(Err(error)) => Err(ApiError::new(StatusCode::BAD_GATEWAY, api.watched.shown_error(&error.to_string()))),
@@ -75,12 +105,25 @@ async fn read<T>(api: &Api, query: impl Future<Output = Result<T, impl Display>>
     }
 }
 
-fn page(api: &Api, memory: &Reservation, events: &[impl Serialize]) -> Response {
-    let rows = Rows::new(memory.bytes() / 4).filled(events.iter().take(EVENTS_MAX).map(|event| json!(event)));
+async fn in_table(api: &Api, memory: &Reservation, listing: &Listing, listed: Listed) -> Result<Response, ApiError> {
+    let config = subscriptions::find(api, &listing.name)?.config;
+    let denied = api.watched.viewer().denied();
+    let shows_topic = |topic: &str| !denied.hides(Some(topic));
+    let page = read(api, pending_events(&config, listed, &listing.request()?, &shows_topic)).await?;
+    Ok(respond_with(api, memory, &page))
+}
+
+/// If the events do not all fit into memory, the next page continues after the last one that does.
+fn respond_with(api: &Api, memory: &Reservation, page: &Page<impl Serialize>) -> Response {
+    let rows = Rows::new(memory.bytes() / 4).filled(page.events.iter().map(|(_, event)| json!(event)));
+    let resume = match rows.len() < page.events.len() {
+        true => page.events[..rows.len()].last().map(|(cursor, _)| cursor),
+        false => page.resume.as_ref(),
+    };
     let members = json!({
         "nowMs": now_ms(),
-        "hasMore": events.len() > rows.len(),
+        "resume": resume.map(Cursor::to_string),
         "hasDeniedTopics": api.watched.viewer().denied().hides(None),
     });
-    respond(members, [("events", rows)])
+    respond(members, [("events", rows.into_page())])
 }

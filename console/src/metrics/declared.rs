@@ -116,6 +116,8 @@ metrics! {
      minutes. [Workers](monitoring.md#workers) export metrics of their own." {
         SUBSCRIPTION_DELIVERED_EVENTS_TOTAL = Counter "pillion_subscription_delivered_events_total" [subscription]
             "Events inserted into the table.";
+        SUBSCRIPTION_DISCARDED_EVENTS = Gauge "pillion_subscription_discarded_events" [subscription]
+            "Discarded events that have not been redelivered or forgotten.";
         SUBSCRIPTION_DUPLICATES_TOTAL = Counter "pillion_subscription_duplicates_total" [subscription]
             "Records skipped as duplicates.";
         SUBSCRIPTION_FAILING_EVENTS = Gauge "pillion_subscription_failing_events" [subscription]
@@ -134,12 +136,16 @@ metrics! {
         SUBSCRIPTION_STATE = Gauge "pillion_subscription_state" [subscription, state]
             "1 for the subscription's current state, and 0 for the others. The states are starting, standby, \
              waiting, delivering, degraded, full and paused, which means that it has failed.";
+        SUBSCRIPTION_TOPIC_BACKLOG_OFFSETS = Gauge "pillion_subscription_topic_backlog_offsets" [subscription]
+            "The part of the backlog that is not in the table yet, which `pillion status` shows as `IN TOPICS`.";
         SUBSCRIPTION_TYPE_OLDEST_PENDING_SECONDS = Gauge "pillion_subscription_type_oldest_pending_seconds" [subscription, event_type]
             "Time since the type's oldest event in the table was sent, or 0.";
         SUBSCRIPTION_TYPE_PAUSED_SECONDS = Gauge "pillion_subscription_type_paused_seconds" [subscription, event_type]
             "Time until the end of the pause that the type's handler has asked for, or 0.";
         SUBSCRIPTION_TYPE_PENDING_EVENTS = Gauge "pillion_subscription_type_pending_events" [subscription, event_type]
             "Events of the type that wait in the table.";
+        SUBSCRIPTION_WORKER_RUNNING = Gauge "pillion_subscription_worker_running" [subscription]
+            "1 if a worker is running, and 0 if none is. It is absent if the workers send no heartbeats.";
     }
 
     "Captured tables",
@@ -255,14 +261,14 @@ metrics! {
         GROUP_INFO = Gauge "pillion_group_info" [group, type]
             "Always 1. The type label is classic, consumer (KIP-848) or share.";
         GROUP_LAG_RECORDS = Gauge "pillion_group_lag_records" [group, topic]
-            "Consumer lag as a difference of offsets, summed over the topic's partitions. Trailing transaction \
-             markers and aborted records are excluded, so a group that has read everything has lag 0. For a share \
-             group, the offsets that are not finished yet.";
+            "Consumer lag as a difference of offsets, summed over the topic's partitions. A partition without a \
+             commit counts from its start, and deleted records do not count. Trailing transaction markers and aborted \
+             records are excluded, so a group that has read everything has lag 0. For a share group, the offsets \
+             that are not finished yet.";
         GROUP_MEMBERS = Gauge "pillion_group_members" [group]
             "Number of members in the consumer group.";
         GROUP_UNCOMMITTED_RECORDS = Gauge "pillion_group_uncommitted_records" [group, topic]
-            "For a group without members, the offsets in the topic's partitions where it has committed nothing. The \
-             lag omits them.";
+            "The part of the lag that is in partitions where the group has committed nothing. It is absent while 0.";
         GROUPS_WITHOUT_SERIES = Gauge "pillion_groups_without_series" []
             "Number of consumer groups omitted from the per-group metrics because of the series limit.";
         SHARE_DEAD_LETTERS_TOTAL = Counter "pillion_share_dead_letters_total" []

@@ -33,6 +33,9 @@ pub(super) fn write(exposition: &mut Exposition, subscriptions: &[WatchedSubscri
     each(declared::SUBSCRIPTION_DUPLICATES_TOTAL, |it| Some(it.duplicates as f64));
     each(declared::SUBSCRIPTION_MISSING_TOPICS, |it| Some(it.missing_topics.len() as f64));
     each(declared::SUBSCRIPTION_PENDING_EVENTS, |it| Some(it.queue.as_ref()?.pending as f64));
+    each(declared::SUBSCRIPTION_TOPIC_BACKLOG_OFFSETS, |it| Some(it.backlog_in_topics()? as f64));
+    each(declared::SUBSCRIPTION_DISCARDED_EVENTS, |it| Some(it.queue.as_ref()?.discarded as f64));
+    each(declared::SUBSCRIPTION_WORKER_RUNNING, |it| Some(it.workers()?.is_running()?.into()));
     each(declared::SUBSCRIPTION_FAILING_EVENTS, |it| Some(it.queue.as_ref()?.failing as f64));
     each(declared::SUBSCRIPTION_POSTPONED_EVENTS, |it| Some(it.queue.as_ref()?.postponed as f64));
     each(declared::SUBSCRIPTION_OLDEST_DUE_SECONDS, |it| {

@@ -63,7 +63,7 @@ fn similar_handler<'a>(event_type: &EventType, own: &'a EventTypes, everywhere: 
     if !matches!(event_type.state, TypeState::NoHandler | TypeState::Ignored) {
         return None;
     }
-    let mut handled = own.all.iter().filter(|handler| handler.state == TypeState::Handled);
+    let mut handled = own.all.iter().filter(|handler| handler.has_handler());
     let similar = handled.find(|handler| is_likely_misspelling(&event_type.name, &handler.name))?;
     let mut all = everywhere.iter().flat_map(|types| &types.all);
     (!all.any(|other| other.is_expected() && other.name == event_type.name)).then_some(&similar.name)
@@ -98,7 +98,7 @@ mod tests {
             waiting_ms: Some(minutes * 60_000),
             ..EventType::default()
         };
-        EventTypes { all: rows.iter().map(row).collect(), are_named: true }
+        EventTypes { all: rows.iter().map(row).collect(), are_named: true, ..EventTypes::default() }
     }
 
     fn found(own: &EventTypes, other: &EventTypes, shows_names: bool) -> Vec<Problem> {

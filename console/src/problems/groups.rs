@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use pillion_broker::{Backlog, GroupBacklog, RetriedRecord};
 use pillion_cdc::subscription::SubscriptionState::{Degraded, Delivering, Standby};
+use pillion_cdc::subscription::partition_lag;
 
 use super::problem::age;
 use super::service_groups::Check;
@@ -65,8 +66,8 @@ pub(super) fn check(watched: &Watched, positions: &mut Positions, now: Instant) 
         // A subscription commits without joining its group. In its other states, it reports its own problem.
         if let Some(own) = subscriptions.iter().find(|it| it.config.group() == *group.name) {
             let includes = own.config.topic_filter();
-            let lag = |it: &Backlog| u64::try_from(it.consumable.end - it.position?).ok();
-            own.status.set_lag(group.partitions.iter().filter(|it| includes(&it.topic)).filter_map(lag).sum());
+            let lag = |it: &Backlog| partition_lag(it.position, &it.consumable);
+            own.status.set_lag(group.partitions.iter().filter(|it| includes(&it.topic)).map(lag).sum());
             group.has_members = matches!(own.status.snapshot().state, Delivering | Degraded | Standby);
             group.partitions.retain(|it| group.has_members && includes(&it.topic));
         }

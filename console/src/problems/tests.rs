@@ -107,6 +107,7 @@ fn due_timers_are_a_problem_unless_they_are_being_released() {
         changes(|second| {
             let (table, (released, failed, failures, overdue, error)) = ("t".parse().unwrap(), Default::default());
             let mut status = ScheduleStatus {
+                counted_at: None,
                 awaited_connector: None,
                 table,
                 released,

@@ -16,6 +16,7 @@ mod look;
 pub(super) mod problems;
 mod rates;
 mod screen;
+mod subscriptions;
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;

@@ -71,13 +71,14 @@ async fn check_console(postgres: &Server, broker: &Running, console: &str) -> Re
         VALUES (gen_random_uuid(), 'salary', 'k', 'SECRET', now() + '1 day')",
     )
     .await?;
-    shown("subscription?name=pay", "SECRET").await?;
+    shown("subscriptions", r#""failing":1"#).await?;
     shown("connectors", r#""openDeadLetters":1"#).await?;
 
     for path in [
         "timeline?q=k",
         "subscription?name=pay",
         "subscription/events?name=pay",
+        "subscription/failing?name=pay",
         "connector/timers?name=default",
         "overview",
     ] {
@@ -102,6 +103,8 @@ async fn check_console(postgres: &Server, broker: &Running, console: &str) -> Re
     assert_eq!(post("denied", "subscription/discard", event(1)).await?.status, 403);
     assert_eq!(post("denied", "subscription/discard", event(2)).await?.body["count"], 1);
     assert_eq!(post("operator", "subscription/discard", event(1)).await?.body["count"], 1);
+    let discarded = get("denied", "subscription/discarded?name=pay&limit=1").await?;
+    assert!(discarded.body["resume"].is_null() && discarded.body["events"][0]["topic"] == "outbox.event.order");
     let letter = &get("denied", "dead-letters?connector=default").await?.body["letters"][0];
     for (route, status) in [("salary", 403), ("order", 200)] {
         let mut change =

@@ -150,7 +150,7 @@ async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Resul
         ("doctor", "connector     streaming"),
         ("status", "SUBSCRIPTION"),
         ("outbox audit", "1 delivered"),
-        ("subscription status", "the lag is"),
+        ("subscription status", "the backlog in the topics is"),
         ("dead-letter replay 0:0 --column aggregatetype=order", ""),
     ] {
         assert_eq!(scene.reports(&format!("{command} {files}"), text).await?, 0, "{command}");

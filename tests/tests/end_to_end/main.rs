@@ -56,6 +56,7 @@ mod services;
 mod several_connectors;
 mod shop;
 mod sql_saga;
+mod subscription_pages;
 mod switching;
 mod tool_limits;
 mod trace;

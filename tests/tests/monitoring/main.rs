@@ -46,7 +46,7 @@ async fn a_failing_key_is_reported_retried_and_discarded() -> Result<()> {
     database.batch_execute(fail).await?;
     let metrics = until_metric(&pillion, r#"subscription_failing_events{subscription="billing"} 1"#).await?;
     assert!(!metrics.text.contains("alice"));
-    let event = &pillion.get("/api/subscription?name=billing").await?.body["failingEvents"][0];
+    let event = &pillion.get("/api/subscription/failing?name=billing").await?.body["events"][0];
     assert!(event["error"] == "declined" && event["backlog"] == 2, "{event}");
     let text = status(&pillion).await?.succeed().await?;
     assert!(text.contains("SUBSCRIPTION") && text.contains("alice") && !text.contains('\x1b'), "{text}");
@@ -56,8 +56,8 @@ async fn a_failing_key_is_reported_retried_and_discarded() -> Result<()> {
     let discard = |body| post(&pillion, "/api/subscription/discard", body);
     assert_eq!(discard(json!({ "name": "billing" })).await?.status, 400);
     assert_eq!(discard(json!({ "name": "other", "seq": 1 })).await?.status, 404);
-    for count in [1, 0] {
-        assert_eq!(discard(json!({ "name": "billing", "seq": 1 })).await?.body["count"], count);
+    for status in [200, 409] {
+        assert_eq!(discard(json!({ "name": "billing", "seq": 1 })).await?.status, status);
     }
     until_metric(&pillion, r#"subscription_pending_events{subscription="billing"} 2"#).await?;
 

@@ -48,7 +48,7 @@ async fn a_key_that_fails_for_ever_is_named_and_can_be_retried_and_discarded() -
     scene.produce("b2").await?;
     let doctor = scene.configured("doctor", &["max.pending=4"]).succeed().await?;
     assert!(
-        doctor.contains("key \"a\"") && doctor.contains("max.pending") && doctor.contains("the lag is 1"),
+        doctor.contains("key \"a\"") && doctor.contains("max.pending") && doctor.contains("topics is 1,"),
         "{doctor}"
     );
     let failing = &scene.command("failing billing --json").json().await?["failingEvents"][0];

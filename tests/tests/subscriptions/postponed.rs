@@ -62,7 +62,7 @@ async fn delays_are_shown_with_their_time_left_and_a_retry_ends_them() -> Result
     assert!(rows.iter().any(|row| row.starts_with("1 orders a Placed ") && row.ends_with(" 1")), "{status}");
     let timeline = scene.configured("timeline a", &[]).succeed().await?;
     assert!(timeline.contains("billing: postponed (seq 1; due in 5"), "{timeline}");
-    assert!(timeline.contains("billing: pending (seq 1 has the same key and is postponed)"), "{timeline}");
+    assert!(timeline.contains("billing: waiting for a worker (seq 1 has the same key and is postponed)"), "{timeline}");
     assert!(scene.configured("timeline c", &[]).succeed().await?.contains("billing: postponed (seq 4;"));
     let listed = until_shown(&console, "/api/subscription/events?name=billing", |_| true).await?;
     let states = listed["events"].as_array().unwrap().iter().map(|event| {
@@ -135,10 +135,16 @@ async fn a_discarded_event_is_listed_with_its_reason_until_it_is_redelivered() -
     let mut events = listed().await?["discardedEvents"].take();
     assert_eq!(events[0]["reason"], "an operator has discarded it");
     assert!(events[1].as_object_mut().unwrap().remove("discardedAtMs").unwrap().is_i64());
-    assert_eq!(events[1], json!({ "id": "1", "type": "Placed", "key": "a", "topic": "orders", "reason": reason }));
+    let expected = json!({
+        "id": "1", "type": "Placed", "key": "a", "topic": "orders", "partition": 0, "offset": 0, "reason": reason,
+    });
+    assert_eq!(events[1], expected);
     let text = scene.command("discarded billing").succeed().await?;
     let timeline = scene.configured("timeline a", &[]).succeed().await?;
-    assert!(text.contains("2 discarded events") && timeline.contains("passed, discarded (<b>it's"), "{text}{timeline}");
+    assert!(
+        text.contains("2 discarded events") && timeline.contains("billing: discarded (<b>it's"),
+        "{text}{timeline}"
+    );
     assert!(text.contains("void") && !format!("{text}{timeline}").contains('\x1b'), "{text}");
     assert_eq!(scene.configured("subscription status --json", &[]).json().await?[0]["discarded"], 2);
     until_shown(&console, "/api/timeline?q=a", |seen| seen.to_string().contains("void")).await?;

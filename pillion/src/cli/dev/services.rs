@@ -151,7 +151,7 @@ fn timer_tables(connector: &Connector) -> Vec<String> {
 /// The subscription's offsets, once it has delivered everything in its topics.
 async fn delivered_offsets(config: &SubscriptionConfig) -> Check<Vec<Option<i64>>> {
     let offsets = subscription::offsets(config).await?;
-    if offsets.partitions.iter().any(|partition| partition.lag > 0) {
+    if offsets.partitions.iter().any(|partition| !partition.is_at_end) {
         // A full table is the usual cause, and says more.
         check_table(config).await?;
         bail!("{} has not received all events yet. {}", config.name, offsets.problems.join(" "));

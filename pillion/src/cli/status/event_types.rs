@@ -25,8 +25,7 @@ pub(super) fn write(out: &mut impl Write, subscriptions: &[Subscription]) -> io:
 
     let mut table = Table::new(["EVENT TYPE", "HANDLED BY", "SET ASIDE", "IGNORED"]);
     for (name, services) in by_name.iter().take(ROWS_MAX) {
-        let handlers = services.iter().filter(|(_, event_type)| event_type.state == TypeState::Handled);
-        let handlers = Vec::from_iter(handlers.map(|(service, _)| *service)).join(", ");
+        let handlers = Vec::from_iter(services.iter().filter_map(handler)).join(", ");
         table.push([
             (*name).to_owned(),
             if handlers.is_empty() { "-".to_owned() } else { handlers },
@@ -40,6 +39,14 @@ pub(super) fn write(out: &mut impl Write, subscriptions: &[Subscription]) -> io:
         writeln!(out, "`pillion subscription status` lists all event types.")?;
     }
     Ok(())
+}
+
+fn handler((service, event_type): &(&str, &EventType)) -> Option<String> {
+    match event_type.state {
+        TypeState::Handled => Some((*service).to_owned()),
+        TypeState::NoWorker => Some(format!("{service} (no worker)")),
+        _ => None,
+    }
 }
 
 fn counts(services: &[(&str, &EventType)], count: fn(&EventType) -> u64) -> String {

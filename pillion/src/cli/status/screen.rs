@@ -27,7 +27,7 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     if let Some(console) = &look.console {
         write_schedules(out, console)?;
         write_recurring_events(out, console)?;
-        write_subscriptions(out, console)?;
+        super::subscriptions::write(out, &console.subscriptions)?;
         super::event_types::write(out, &console.subscriptions)?;
         if let Some(Backups { destination: Some(url), newest_ms, .. }) = &console.backups {
             writeln!(out, "\nlast backup to {}: {}", escaped(url), newest_ms.map_or("none".to_owned(), instant))?;
@@ -291,10 +291,11 @@ fn write_schedules(out: &mut impl Write, console: &Overview) -> io::Result<()> {
     }
     let mut table = Table::new(["SCHEDULED EVENTS", "CONNECTOR", ">WAITING", ">RELEASED", ">REJECTED", ">OVERDUE"]);
     for (connector, one) in console.schedules() {
-        let [waiting, released, failed] = [one.waiting, one.released, one.failed].map(|count| count.to_string());
+        let current = |text: String| if one.is_stale { "?".to_owned() } else { text };
+        let (waiting, failed) = (current(one.waiting.to_string()), current(one.failed.to_string()));
         let overdue = Duration::try_from_secs_f64(one.overdue_seconds).ok().filter(|time| !time.is_zero());
-        let overdue = or_dash(overdue.map(duration::text));
-        table.push([one.table.clone(), connector.clone(), waiting, released, failed, overdue]);
+        let overdue = current(or_dash(overdue.map(duration::text)));
+        table.push([one.table.clone(), connector.clone(), waiting, one.released.to_string(), failed, overdue]);
     }
     writeln!(out)?;
     table.write(out)
@@ -311,22 +312,6 @@ fn write_recurring_events(out: &mut impl Write, console: &Overview) -> io::Resul
             table
                 .push([&one.name, connector, &one.event_type, &one.cron, &one.time_zone, &next_run].map(String::clone));
         }
-    }
-    writeln!(out)?;
-    table.write(out)
-}
-
-fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<()> {
-    if console.subscriptions.is_empty() {
-        return Ok(());
-    }
-    let mut table =
-        Table::new(["SUBSCRIPTION", "STATE", ">DELIVERED", ">PENDING", ">FAILING", ">OLDEST", ">IN TOPICS"]);
-    for one in &console.subscriptions {
-        let [delivered, pending, failing] = [Some(one.delivered), one.pending, one.failing].map(or_dash);
-        let oldest = or_dash(one.oldest_age_ms.map(Duration::from_millis).map(duration::text));
-        let state = if one.state == "paused" { "failed" } else { &one.state };
-        table.push([one.name.clone(), state.to_owned(), delivered, pending, failing, oldest, or_dash(one.in_topics)]);
     }
     writeln!(out)?;
     table.write(out)

@@ -33,7 +33,7 @@ impl Ignore {
     pub(super) async fn execute(self) -> Result<()> {
         ensure!(self.types.iter().all(|name| (1..=255).contains(&name.len())), "--type needs 1 to 255 bytes");
         let config = self.common.one(&self.name)?;
-        let EventTypes { all: known, are_named } = event_types(&config).await?;
+        let EventTypes { all: known, are_named, .. } = event_types(&config).await?;
         let deleted = ignore(&config, &self.types).await?;
 
         let mut stdout = io::stdout().lock();
@@ -69,7 +69,7 @@ pub(super) fn write(out: &mut impl Write, types: &[EventType]) -> io::Result<()>
 pub(super) fn advice(subscription: &str, event_type: &EventType) -> Option<String> {
     let EventType { name, waiting_keys, ignored, .. } = event_type;
     let (cause, action) = match event_type.state {
-        TypeState::Handled if *ignored > 0 => (
+        TypeState::Handled | TypeState::NoWorker if *ignored > 0 => (
             format!("{} of the type {name:?} had been ignored before its handler started", counted(ignored, "event")),
             format!("To handle them, run `pillion subscription redeliver {subscription} --ignored --type TYPE`"),
         ),

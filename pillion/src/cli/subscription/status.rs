@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use pillion_cdc::admin::doctor::Verdict;
 use pillion_cdc::subscription::{
-    EventTypes, Offsets, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION, discards,
-    event_types, offsets, oldest_worker_version, queue,
+    EventTypes, Offsets, PartitionLag, Queue, SubscriptionConfig, SubscriptionError, UndoneEvents, WORKER_VERSION,
+    Workers, backlog_in_topics, event_types, offsets, oldest_worker_version, partition_lags, queue,
 };
 use serde_json::{Value, json};
 
@@ -47,12 +47,10 @@ pub(crate) struct Inspection {
     queue: Result<Queue, SubscriptionError>,
     /// There are none if the database cannot be used.
     types: EventTypes,
-    /// The number of discarded events that it remembers.
-    discarded: u64,
     /// The oldest version among the running workers, if one has noted its version.
     worker_version: Option<u32>,
     /// `None` if the database cannot be used.
-    offsets: Option<Result<Offsets, SubscriptionError>>,
+    offsets: Option<Result<(Offsets, Vec<PartitionLag>), SubscriptionError>>,
     /// The failure that its process has reported.
     failure: Option<String>,
 }
@@ -94,22 +92,20 @@ impl Inspection {
     pub(crate) async fn of(config: SubscriptionConfig, process: &Process) -> Self {
         let read = async {
             let (queue, types) = (queue(&config, 20).await?, event_types(&config).await?);
-            Ok((queue, types, discards(&config, 0).await?.discarded, oldest_worker_version(&config).await?))
+            Ok((queue, types, oldest_worker_version(&config).await?))
         };
-        let (queue, types, discarded, worker_version) = match read.await {
-            Ok((queue, types, discarded, worker_version)) => (Ok(queue), types, discarded, worker_version),
-            Err(error) => (Err(error), EventTypes::default(), 0, None),
+        let (queue, types, worker_version) = match read.await {
+            Ok((queue, types, worker_version)) => (Ok(queue), types, worker_version),
+            Err(error) => (Err(error), EventTypes::default(), None),
         };
-        let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
-        Self {
-            failure: condition::of_subscription(&config, process).await,
-            config,
-            queue,
-            types,
-            discarded,
-            worker_version,
-            offsets,
-        }
+        let read_offsets = async || {
+            let offsets = offsets(&config).await?;
+            let lags = partition_lags(&config, &offsets.partitions).await?;
+            Ok((offsets, lags))
+        };
+        let offsets = if queue.is_ok() { Some(Box::pin(read_offsets()).await) } else { None };
+        let failure = condition::of_subscription(&config, process).await;
+        Self { config, queue, types, worker_version, offsets, failure }
     }
 
     /// Each with its check's name.
@@ -145,11 +141,11 @@ impl Inspection {
         findings.extend(of_handlers(queue, name));
         findings.extend(self.of_outcomes(queue).into_iter().map(|text| ("handlers", Verdict::Passed, text)));
         findings.extend(of_undone_events(queue));
-        findings.extend(self.worker_version.map(of_workers));
+        findings.extend(self.of_workers(queue));
         let type_advice = self.types.all.iter().filter_map(|event_type| advice(name, event_type));
         findings.extend(type_advice.map(|text| ("types", Verdict::Warning, text)));
         match &self.offsets {
-            Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
+            Some(Ok((Offsets { partitions, missing_topics, problems, is_running }, lags))) => {
                 if !is_running {
                     findings.push((
                         "delivery",
@@ -169,15 +165,30 @@ impl Inspection {
                 findings.extend(missing_topics.iter().map(missing));
                 findings.extend(problems.iter().map(|problem| ("offsets", Verdict::Failed, problem.clone())));
                 if problems.is_empty() {
-                    let lag: i64 = partitions.iter().map(|partition| partition.lag).sum();
-                    let lag = format!("the lag is {lag} in {}", counted(partitions.len(), "partition"));
-                    findings.push(("offsets", Verdict::Passed, lag));
+                    let (in_topics, partitions) = (self.in_topics(lags), counted(partitions.len(), "partition"));
+                    let text = format!("the backlog in the topics is {in_topics}, in {partitions}");
+                    findings.push(("offsets", Verdict::Passed, text));
                 }
             }
             Some(Err(error)) => findings.push(failed("broker", error)),
             None => {}
         }
         findings
+    }
+
+    fn in_topics(&self, lags: &[PartitionLag]) -> u64 {
+        backlog_in_topics(lags.iter().map(|partition| partition.lag).sum(), &self.types)
+    }
+
+    /// A new service has no worker yet, which is a warning only once events wait for it.
+    fn of_workers(&self, queue: &Queue) -> Option<(&'static str, Verdict, String)> {
+        let Some(text) = self.types.workers.warning() else { return self.worker_version.map(of_worker_version) };
+        let is_missed = match self.types.workers {
+            Workers::Stopped => true,
+            Workers::NeverStarted => queue.pending > 0,
+            Workers::Running | Workers::Unknown => false,
+        };
+        Some(("workers", if is_missed { Verdict::Warning } else { Verdict::Passed }, text.to_owned()))
     }
 
     /// The delays and discards that handlers have asked for. They are no faults.
@@ -190,8 +201,8 @@ impl Inspection {
             let time = duration::text(Duration::from_millis(event_type.paused_for_ms?));
             Some(format!("the type {:?} is paused for another {time}", event_type.name))
         }));
-        if self.discarded > 0 {
-            let (events, name) = (counted(self.discarded, "discarded event"), &self.config.name);
+        if queue.discarded > 0 {
+            let (events, name) = (counted(queue.discarded, "discarded event"), &self.config.name);
             texts.push(format!("`pillion subscription discarded {name}` lists {events}"));
         }
         texts
@@ -205,10 +216,12 @@ impl Inspection {
             "table": self.config.table.to_string(),
             "queue": self.queue.as_ref().ok(),
             "types": self.types.all,
-            "discarded": self.queue.is_ok().then_some(self.discarded),
+            "discarded": self.queue.as_ref().ok().map(|queue| queue.discarded),
+            "inTopics": offsets.map(|(_, lags)| self.in_topics(lags)),
+            "workers": self.queue.is_ok().then_some(self.types.workers),
             "oldestWorkerVersion": self.worker_version,
-            "partitions": offsets.map(|offsets| &offsets.partitions),
-            "missingTopics": offsets.map(|offsets| &offsets.missing_topics),
+            "partitions": offsets.map(|(_, lags)| lags),
+            "missingTopics": offsets.map(|(offsets, _)| &offsets.missing_topics),
             "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
         })
     }
@@ -267,7 +280,7 @@ fn of_handlers(queue: &Queue, name: &str) -> Vec<(&'static str, Verdict, String)
     findings
 }
 
-fn of_workers(oldest_version: u32) -> (&'static str, Verdict, String) {
+fn of_worker_version(oldest_version: u32) -> (&'static str, Verdict, String) {
     if oldest_version >= WORKER_VERSION {
         return ("workers", Verdict::Passed, "no running worker is older than the current one".into());
     }
