@@ -104,11 +104,15 @@ impl From<AdminError> for UndoneError {
 impl Records {
     /// The caller must have compared the topic's id.
     pub(crate) fn contains(&self, record: &ConsumedRecord) -> bool {
-        let next = self.ranges.partition_point(|(_, last)| *last < record.offset);
-        record.partition == self.partition
-            && record.timestamp_ms <= self.until_ms
-            && *record.topic == *self.topic
-            && self.ranges.get(next).is_some_and(|(first, _)| *first <= record.offset)
+        *record.topic == *self.topic && self.has_position(record.partition, record.offset, record.timestamp_ms)
+    }
+
+    /// As [`contains`](Self::contains), for a record of this topic.
+    pub(crate) fn has_position(&self, partition: i32, offset: i64, timestamp_ms: i64) -> bool {
+        let next = self.ranges.partition_point(|(_, last)| *last < offset);
+        partition == self.partition
+            && timestamp_ms <= self.until_ms
+            && self.ranges.get(next).is_some_and(|(first, _)| *first <= offset)
     }
 
     /// The offsets from the first record to the last.

@@ -3,6 +3,7 @@
 import asyncio
 import http.server
 import json
+import re
 import subprocess
 import threading
 import urllib.parse
@@ -60,7 +61,7 @@ async def check_timeline_tells_an_orders_story(browser, program, pictures):
             ("record", "Charged", {"dev": "pending"}),
             ("record", "Paid", {"billing": "waiting", "dev": "failing"}),
             ("record", "Shipped", {"billing": "waiting", "dev": "blocked"}),
-            ("dead-letter", None, {}),
+            ("dead-letter", "Added", {}),
             ("scheduled", "Expired", {}),
         ], api(pillion, "timeline", q="42")
         assert json.loads(pillion.run("timeline", "42", "--postgres", url, "--json"))["events"] == found
@@ -119,7 +120,16 @@ async def check_timeline_finds_any_spelling_partition_and_share_group(browser, p
         ]
         pillion.run("produce", "spread", "-k", "job", given="x\n" * 3000)
         found = api(pillion, "timeline", q="job")
-        assert (found["omitted"], found["events"][0]["source"]) == (2802, "jobs"), found["notes"]
+        assert (found["omitted"], len(found["events"])) == (2801, 200), found["notes"]
+        printed = pillion.run("timeline", "job", "--limit", "3000")
+        older = pillion.run("timeline", "job", re.search(r"--resume=\S+", printed).group())
+        assert "Found 2 events" in older and "share group workers: dead-lettered" in older, older
+        for page in pages(browser, pillion.url, pictures):
+            await page.open("timeline/job")
+            await page.shows("Older ones: 2801", ".notice")
+            await page.fits("timeline-paged")
+            await page.click("Next")
+            await page.shows("Older ones: 2601", ".notice")
 
 
 async def check_timeline_key_search_is_exact_and_continues(browser, program, pictures):
@@ -142,15 +152,15 @@ async def check_timeline_key_search_is_exact_and_continues(browser, program, pic
             assert len(keys) == 100, start
         for page in pages(browser, pillion.url, pictures):
             await page.open("topic/orders/messages")
-            await page.click("Load more")
-            await page.has(100, ROWS)
+            await page.click("Next")
+            await page.shows("51 to 100")
             await page.fill("[name=key]", "42")
             await page.has(1, ROWS)
             assert await page.texts("td.narrow") == ["42"]
             await page.open("topic/orders/messages?partition=1&from=offset&offset=7")
-            await page.click("Load more")
-            await page.has(100, ROWS)
-            assert await page.texts(f"{ROWS} a") == [str(offset) for offset in range(7, 107)]
+            await page.click("Next")
+            await page.shows("51 to 100")
+            assert await page.texts(f"{ROWS} a") == [str(offset) for offset in range(57, 107)]
 
 
 class Registry(http.server.BaseHTTPRequestHandler):
@@ -198,6 +208,8 @@ async def check_timeline_and_messages_show_a_tables_changes(browser, program, pi
                         assert "Avro keys were not compared" in str(api(pillion, "timeline", q="42")["notes"])
         finally:
             registry.shutdown()
+    # The page keeps probing each pillion while the next one starts.
+    browser.expect("ERR_CONNECTION_REFUSED")
 
 
 async def show_changes(browser, pillion, pictures):

@@ -9,6 +9,7 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Control, TableName, ask};
 use crate::router::TopicRoute;
 use crate::router::context::column_names;
+use crate::shortened;
 use crate::source::stored::Chronology;
 
 /// The subject of a lookup.
@@ -18,6 +19,8 @@ pub struct Term<'a> {
     pub text: &'a str,
     /// Another spelling of it as a key.
     pub key: &'a str,
+    /// The beginning of a key or an id, if the text may have been shortened.
+    pub prefix: Option<&'a str>,
     /// The most rows to return.
     pub limit: usize,
 }
@@ -32,10 +35,13 @@ pub struct Row {
     /// The time at which it was written or is due, or a received event's timestamp.
     pub timestamp_ms: Option<i64>,
     /// The event's key.
+    #[serde(deserialize_with = "shortened::name")]
     pub key: Option<String>,
     /// The event's id.
+    #[serde(deserialize_with = "shortened::name")]
     pub id: Option<String>,
     /// The event's type.
+    #[serde(deserialize_with = "shortened::name")]
     pub event_type: Option<String>,
     /// The id in its W3C trace context.
     pub trace_id: Option<String>,
@@ -96,19 +102,22 @@ impl Term<'_> {
         let [key, id, event_type, payload] = columns.map(|column| format!("{}::text", identifier(column)));
         let context = format!("concat({})", Vec::from_iter(contexts.iter().copied().map(identifier)).join(", "));
         let fields = format!(
-            "left({key}, 200) AS key, left({id}, 200) AS id, left({event_type}, 200) AS event_type,
+            "left({key}, 201) AS key, left({id}, 201) AS id, left({event_type}, 201) AS event_type,
             left({payload}, 501) AS payload, substring({context} FROM '00-([0-9a-f]{{32}})-') AS trace_id"
         );
         let [text, plain, lower] = [self.text, self.key, &self.text.to_ascii_lowercase()].map(literal);
         let is_trace = self.text.len() == 32 && self.text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let in_trace = format!("{is_trace} AND strpos({context}, {lower}) > 0");
-        (fields, format!("({key} IN ({text}, {plain}) OR {id} IN ({text}, {lower}) OR {in_trace})"))
+        let has_prefix = self.prefix.map(literal).map_or("false".to_owned(), |prefix| {
+            format!("starts_with({key}, {prefix}) OR starts_with({id}, {prefix})")
+        });
+        (fields, format!("({key} IN ({text}, {plain}) OR {id} IN ({text}, {lower}) OR {in_trace} OR {has_prefix})"))
     }
 }
 
 /// The select list for a [`Row`]'s time and error.
 pub(crate) fn time_and_error(time: &str) -> String {
-    format!("{}, left(error, 500) AS error", milliseconds(time))
+    format!("{}, left(error, 501) AS error", milliseconds(time))
 }
 
 fn milliseconds(time: &str) -> String {

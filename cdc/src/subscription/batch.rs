@@ -32,6 +32,7 @@ const ATTRIBUTE_BYTES_MAX: usize = 1024;
 #[derive(Default)]
 pub(super) struct Batch<'a> {
     seen: HashSet<Uuid>,
+    keeps_repeats: bool,
     hashes: Vec<Uuid>,
     ids: Vec<Option<&'a str>>,
     types: Vec<Option<&'a str>>,
@@ -81,16 +82,21 @@ impl<'a> Identity<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Adds a record, unless the batch has its event already.
+    /// A batch that keeps further records of an event, so that the delivery function can note them as repeats.
+    pub(super) fn with_repeats() -> Self {
+        Self { keeps_repeats: true, ..Self::default() }
+    }
+
+    /// Adds a record, unless the batch has its event already and keeps no repeats.
     pub(super) fn push(
         &mut self,
         record: &'a ConsumedRecord,
         config: &SubscriptionConfig,
         tracer: Option<&RecordTracer>,
     ) {
-        let (topic, key) = (Some(record.topic.as_bytes()), record.key.as_deref());
+        let key = record.key.as_deref();
         let Identity { id, event_type, hash } = Identity::of(record, config);
-        if !self.seen.insert(hash) {
+        if !self.keeps_repeats && !self.seen.insert(hash) {
             return;
         }
         let (id, event_type) = (id.and_then(text), event_type.and_then(text));
@@ -118,7 +124,7 @@ impl<'a> Batch<'a> {
         self.partitions.push(record.partition);
         self.offsets.push(record.offset);
         self.times.push(time_ms.map(|time_ms| UNIX_EPOCH + Duration::from_millis(time_ms)));
-        self.lanes.push(key.map(|_| digest(&[topic, key]).as_u64_pair().0.cast_signed()));
+        self.lanes.push(lane(record));
         self.spans.extend(span.map(|span| (self.hashes.len() as i64, span)));
     }
 
@@ -194,6 +200,12 @@ fn record_hash(record: &ConsumedRecord) -> Uuid {
     let numbers = [record.partition.into(), record.offset, record.timestamp_ms].map(i64::to_be_bytes);
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     digest(&[Some(record.topic.as_bytes()), Some(numbers.as_flattened()), key, value, header(record, "id")])
+}
+
+/// The number that the events of one topic and key share. A record without a key has none.
+pub(super) fn lane(record: &ConsumedRecord) -> Option<i64> {
+    let key = record.key.as_deref()?;
+    Some(digest(&[Some(record.topic.as_bytes()), Some(key)]).as_u64_pair().0.cast_signed())
 }
 
 /// The name under which workers request a record: its type, or else its topic.

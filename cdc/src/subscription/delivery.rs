@@ -216,7 +216,7 @@ impl<'a> Delivery<'a> {
         }
         let bytes = records.iter().map(|(_, record)| record_bytes(record)).sum();
         let temporary = self.reader.prepare_write(self.config, bytes).await?;
-        let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
+        let (mut batch, mut last_records) = (Batch::with_repeats(), BTreeMap::new());
         for &(index, record) in &records {
             if !self.findings.is_undone(record) {
                 batch.push(record, self.config, self.tracer.as_ref());

@@ -34,7 +34,8 @@ BEGIN
 END
 $pillion$;
 
--- Stores a batch with its positions. Returns the indexes of the events that were delivered before, or null if the token has changed.
+-- Stores a batch with its positions. Returns the indexes of the records whose events were delivered before or are earlier
+-- in the batch, or null if the token has changed.
 CREATE OR REPLACE FUNCTION {table_deliver}(old_token bigint, new_token bigint, positions jsonb, {batch_parameters})
 RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '10s' {index_plans} AS $pillion$
 DECLARE
@@ -71,10 +72,14 @@ BEGIN
         INSERT INTO {table_ids} (hash, lowest_seq) SELECT unnest(hashes), next_seq;
     EXCEPTION WHEN unique_violation THEN
         WITH remembered AS (
-            INSERT INTO {table_ids} (hash, lowest_seq) SELECT unnest(hashes), next_seq
+            INSERT INTO {table_ids} (hash, lowest_seq) SELECT DISTINCT unnest(hashes), next_seq
             ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
         )
-        SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
+        SELECT ARRAY(SELECT generate_series(1, cardinality(hashes))
+            EXCEPT SELECT array_position(hashes, hash) FROM remembered WHERE NOT was_known) INTO duplicates;
+        INSERT INTO {table_history} ({history_columns}, is_repeat)
+        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, true FROM {batch} WHERE e.n = ANY (duplicates)
+        ON CONFLICT ({history_key}) DO UPDATE SET is_repeat = true, record_time = excluded.record_time;
     END;
     SELECT ARRAY(SELECT CASE WHEN n <> ALL (duplicates) THEN nextval({sequence}) END FROM generate_series(1, cardinality(hashes)) n),
         coalesce((SELECT seq FROM {table} WHERE seq >= stored_lowest ORDER BY seq LIMIT 1), next_seq),

@@ -23,6 +23,13 @@
 {is_awaited} = s.fingerprint = {fingerprint} AND s.variant = {variant}
             AND NOT s.is_discarded AND {type_name} = ANY ({catching_up})
 
+-- The columns of the history that identify a record, and their values for a row `e`.
+{history_columns} = {history_key}, record_time
+
+{history_values} = {fingerprint}, {variant}, e.partition, e.record_offset, e.record_time
+
+{history_key} = fingerprint, variant, partition, record_offset
+
 {fingerprint} = {table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)
 
 {variant} = {table_variant}(e.lane, e.id, e.payload, e.record_time)

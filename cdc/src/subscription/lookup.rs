@@ -1,14 +1,17 @@
 //! Finds a timeline's events in a subscription's tables.
 
+use pillion_client::{Client, TopicListing};
 use serde::{Deserialize, Serialize};
 
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
+use super::history::{self, History};
 use crate::admin::lookup::{Row, Term, time_and_error};
 use crate::postgres::PostgresUrl;
 use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::literal;
+use crate::undone::{self, Entry, Finding, UndoneError};
 
 /// Offsets and waiting events from one snapshot, so an event that is before the offset and not waiting is finished.
 #[derive(Debug, Deserialize)]
@@ -19,10 +22,23 @@ pub struct Received {
     pub events: Vec<WaitingEvent>,
     /// The topic, the partition and the offset from which every passed record is known to have been delivered.
     pub delivered_from: Vec<(String, i32, i64)>,
-    /// The topic, partition and offset of the sought events that were skipped, with the cause and the reason of a discard.
-    pub skipped: Vec<(String, i32, i64, SkipReason, Option<String>)>,
-    /// Whether `skipped` is complete. It is not if the ids are in another header than `id`.
+    /// The facts about each sought record, in the order of those.
+    pub records: Vec<RecordFacts>,
+    /// Whether `records` are complete. They are not if the ids are in another header than `id`.
     pub shows_skipped: bool,
+}
+
+/// The traces that a record has left in the tables.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct RecordFacts {
+    /// The cause, if its event is skipped.
+    pub skipped: Option<SkipReason>,
+    /// The reason of a discard.
+    pub reason: Option<String>,
+    /// Whether a delivery has skipped this record because it knew the event. That also happens when a record is read again.
+    pub is_repeat: bool,
+    /// The past of its event.
+    pub history: History,
 }
 
 /// The reason why a delivered event was not handled.
@@ -46,6 +62,8 @@ pub struct Sought {
     pub partition: i32,
     /// The record's offset.
     pub offset: i64,
+    /// The record's timestamp.
+    pub timestamp_ms: i64,
     /// The whole value of its header `id`.
     pub id: Option<String>,
     /// The whole value of its header `type` or `eventType`.
@@ -117,24 +135,69 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
         time_and_error("record_time"),
         sought.len() + term.limit
     );
-    let skipped = database.sql(
-        r#"ARRAY(SELECT json_build_array(topic, partition, "offset",
-                CASE WHEN is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END,
-                left(discard ->> 'reason', 500))
-            FROM known JOIN {table_skipped} ON fingerprint = {table_fingerprint}(topic, partition, "offset", id, type)
-            LEFT JOIN {table_types} USING (name))"#,
-    );
+    let records = record_facts(&database);
     let shows_skipped = matches!(config.id_header.as_deref(), None | Some("id"));
     let is_of_known = "(topic, partition) IN (SELECT topic, partition FROM known)";
     let query = format!(
         r#"{LOOKUP} WITH known AS (
-            SELECT * FROM json_to_recordset({}) k (topic text, partition int, "offset" int8, id text, type text))
+            SELECT * FROM ROWS FROM (json_to_recordset({}) AS (topic text, partition int, "offset" int8, timestamp_ms int8, id text, type text))
+            WITH ORDINALITY)
         SELECT json_build_object(
             'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets} WHERE {is_of_known}),
             'delivered_from', ARRAY(SELECT json_build_array(topic, partition, min(next_offset)) FROM {checkpoints}
                 WHERE {is_of_known} GROUP BY topic, partition),
-            'events', ARRAY(SELECT to_json(r) FROM ({events}) r), 'skipped', {skipped}, 'shows_skipped', {shows_skipped})"#,
+            'events', ARRAY(SELECT to_json(r) FROM ({events}) r), 'records', {records}, 'shows_skipped', {shows_skipped})"#,
         literal(&serde_json::json!(sought).to_string())
     );
     database.value(&query).await
+}
+
+/// Returns for each sought record whether its sender has lost it, so that subscriptions skip it. Like a subscription, it
+/// finds none if the ACLs hide the findings.
+///
+/// # Errors
+/// If the findings cannot be read.
+pub async fn are_undone(client: &Client, topics: &[TopicListing], sought: &[Sought]) -> Result<Vec<bool>, UndoneError> {
+    let mut undone = vec![false; sought.len()];
+    let visit = |entry: Entry| {
+        let Finding::Records(records) = entry.finding else { return };
+        if topics.iter().any(|topic| topic.name == records.topic && topic.topic_id.to_string() == records.topic_id) {
+            for (is_undone, record) in undone.iter_mut().zip(sought) {
+                *is_undone |= record.topic == records.topic
+                    && records.has_position(record.partition, record.offset, record.timestamp_ms);
+            }
+        }
+    };
+    match undone::read(client, visit).await {
+        Ok(_) | Err(UndoneError::Forbidden) => Ok(undone),
+        Err(error) => Err(error),
+    }
+}
+
+/// An expression for the [`RecordFacts`] of the `known` records.
+///
+/// Only the history shows a record's variant, which tells events with one id apart. It comes from the record's own row, or
+/// else from that of a repeat, whose original the record may be. A discard that has a history belongs only to its variant.
+fn record_facts(database: &Database<'_>) -> String {
+    let history = history::json(database, "f.fingerprint", "traced.variant", "skip.cause = 'discarded'");
+    let joins = database.sql(
+        r#"CROSS JOIN LATERAL (SELECT {table_fingerprint}(k.topic, k.partition, k."offset", k.id, k.type) OFFSET 0) f (fingerprint)
+        LEFT JOIN LATERAL (
+            SELECT h.variant, is_own AND h.is_repeat AND h.redeliveries = 0 AS is_repeat FROM {table_history} h,
+                LATERAL (SELECT h.partition = k.partition AND h.record_offset = k."offset"
+                    AND coalesce((extract(epoch FROM h.record_time) * 1000)::int8 = k.timestamp_ms, true)) o (is_own)
+            WHERE h.fingerprint = f.fingerprint AND (is_own OR h.is_repeat AND k.id IS NOT NULL)
+            ORDER BY is_own DESC, h.stored_at DESC LIMIT 1) traced ON true
+        LEFT JOIN LATERAL (
+            SELECT CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END AS cause,
+                left(s.discard ->> 'reason', 501) AS reason
+            FROM {table_skipped} s LEFT JOIN {table_types} USING (name)
+            WHERE s.fingerprint = f.fingerprint AND (s.variant = traced.variant OR NOT s.is_discarded OR NOT EXISTS (
+                SELECT FROM {table_history} h WHERE h.fingerprint = s.fingerprint AND h.variant = s.variant AND h.was_discarded))
+            ORDER BY (s.variant = traced.variant) IS TRUE DESC LIMIT 1) skip ON true"#,
+    );
+    format!(
+        "ARRAY(SELECT json_build_object('skipped', skip.cause, 'reason', skip.reason, 'is_repeat', traced.is_repeat IS TRUE, 'history', {history})
+         FROM known k {joins} ORDER BY k.ordinality)"
+    )
 }

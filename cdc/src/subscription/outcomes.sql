@@ -9,10 +9,15 @@ LANGUAGE sql {index_plans} AS $pillion$
     ), noted AS (
         INSERT INTO {table_skipped} AS s (fingerprint, variant, name, is_discarded, discard)
         SELECT DISTINCT ON (1, 2) {fingerprint}, {variant}, '', true,
-            jsonb_build_object('id', left(e.id, 200), 'type', left({type_name}, 256), 'key', left(e.key, 200), 'topic', e.topic,
+            jsonb_build_object('id', left(e.id, 201), 'type', left({type_name}, 256), 'key', left(e.key, 201), 'topic', e.topic,
+                'partition', e.partition, 'offset', e.record_offset, 'seq', e.seq,
                 'reason', left(reason, 2000))
         FROM discarded e
         ON CONFLICT (fingerprint, variant) DO UPDATE SET discard = excluded.discard, stored_at = now() WHERE s.is_discarded
+    ), remembered AS (
+        INSERT INTO {table_history} ({history_columns}, was_discarded)
+        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, true FROM discarded e
+        ON CONFLICT ({history_key}) DO UPDATE SET was_discarded = true, record_time = excluded.record_time, stored_at = now()
     )
     SELECT seq FROM discarded
 $pillion$;
@@ -65,6 +70,9 @@ BEGIN
         ON CONFLICT (name) DO UPDATE SET paused_until = greatest(t.paused_until, due_at);
     END IF;
     BEGIN
+        -- The rollback may have counted as a failure before this report came.
+        PERFORM {table_count_failures}(array_agg(seq), -1)
+        FROM (SELECT seq FROM {table} WHERE seq = ANY (seqs) AND {has_unreported_failure} ORDER BY seq FOR UPDATE) counted;
         IF outcome = 'discarded' AND cardinality(seqs) = 1 THEN
             RETURN (SELECT count(*) > 0 FROM {table_discard}(seqs, reason));
         END IF;

@@ -92,6 +92,16 @@ LANGUAGE sql STABLE {index_plans} AS $pillion$
     ) e WHERE is_touched AND {table_previous}(e.lane, e.earlier_from, e.seq) IS NULL
 $pillion$;
 
+-- Adds to the failures in the history of these events, which outlasts their rows. The caller has locked the events.
+CREATE OR REPLACE FUNCTION {table_count_failures}(seqs bigint[], added integer) RETURNS void
+LANGUAGE plpgsql STRICT {index_plans} AS $pillion$
+BEGIN
+    INSERT INTO {table_history} AS h ({history_columns}, failures)
+    SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, greatest(added, 0) FROM {table} e WHERE e.seq = ANY (seqs)
+    ON CONFLICT ({history_key}) DO UPDATE SET failures = greatest(h.failures + added, 0), record_time = excluded.record_time, stored_at = now();
+END
+$pillion$;
+
 -- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
 -- If the rollback has already counted as a failure, this only adds the reason. The jitter spreads the retries after an outage.
 CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
@@ -104,6 +114,9 @@ BEGIN
         UPDATE {table} SET attempts = attempts + 1, error = left(coalesce(reason, ''), 2000),
             retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(attempts, 8), 240) * (0.75 + random() / 2))
         WHERE seq = event_seq;
+        IF FOUND THEN
+            PERFORM {table_count_failures}(ARRAY[event_seq], 1);
+        END IF;
     END IF;
     IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
         RAISE 'this transaction has taken an event, and committing it would lose the event'

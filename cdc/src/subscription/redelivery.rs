@@ -16,6 +16,7 @@ use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::expiry::{ExpiredTopic, expired_topics};
 use super::findings::Findings;
+use super::later_events::{LaterEvents, LaterSearch};
 use super::offsets::list_topics;
 use super::position::Log;
 use super::redelivery_sql::{
@@ -23,7 +24,7 @@ use super::redelivery_sql::{
     note_handled, revive_types, revived_types,
 };
 use super::staging::{self, Staging, TABLE};
-use super::{store, topics};
+use super::{history, store, topics};
 use crate::postgres::quoting::literal;
 
 /// The time for which the transaction waits for a person's confirmation. It holds back vacuum and new slots meanwhile.
@@ -55,7 +56,7 @@ pub struct Choice {
 }
 
 /// The offset up to which each partition has been read.
-type Ends = BTreeMap<(String, i32), i64>;
+pub(super) type Ends = BTreeMap<(String, i32), i64>;
 
 /// The events that a redelivery has found.
 #[derive(Debug, Serialize)]
@@ -71,6 +72,8 @@ pub struct Plan {
     pub unreadable: u64,
     /// The given-up types that the redelivery takes up again.
     pub revived_types: Vec<String>,
+    /// The handled events that follow the chosen ones in their keys, and are not chosen.
+    pub later_events: LaterEvents,
 }
 
 /// The chosen events of one type.
@@ -81,11 +84,11 @@ pub struct TypeCounts {
     pub name: String,
     /// The number of events that will be delivered again.
     pub events: u64,
-    /// The number of those that a worker has taken before.
+    /// The number of those that a worker has handled, also if a redelivery of them was discarded since.
     pub handled_before: u64,
     /// The number of events that were discarded, and that will be delivered again.
     pub discarded: u64,
-    /// The number of events that will be delivered again, and are not remembered. They may have been handled.
+    /// The number of events that will be delivered again, and of which it is unknown whether they were handled.
     pub unknown: u64,
     /// The number of further events that are still waiting, and are not added again.
     pub waiting: u64,
@@ -99,6 +102,7 @@ pub struct Redelivery<'a> {
     client: Client,
     choice: &'a Choice,
     ends: Ends,
+    later_search: LaterSearch,
     /// The events that it has found.
     pub plan: Plan,
 }
@@ -113,6 +117,20 @@ pub struct Redelivered {
 }
 
 impl Choice {
+    /// Whether it has every event that follows one of its events in a key.
+    pub(super) fn has_all_later_events(&self) -> bool {
+        self.ids.is_empty() && self.types.is_empty() && self.until_ms.is_none() && self.depends_only_on_content()
+    }
+
+    /// Whether a record is chosen, whatever the tables say about it.
+    pub(super) fn certainly_has(&self, record: &ConsumedRecord, config: &SubscriptionConfig) -> bool {
+        self.depends_only_on_content() && self.matches(record, config)
+    }
+
+    fn depends_only_on_content(&self) -> bool {
+        self.record.is_none() && !self.is_ignored && !self.is_discarded && !self.is_undone
+    }
+
     fn matches(&self, record: &ConsumedRecord, config: &SubscriptionConfig) -> bool {
         let is_among = |texts: &[String], value: Option<&[u8]>| {
             texts.is_empty() || texts.iter().any(|text| Some(text.as_bytes()) == value)
@@ -149,6 +167,9 @@ impl<'a> Redelivery<'a> {
         let revived_types =
             database.value(&format!("SELECT to_json(ARRAY({}))", revived_types(&database, choice))).await?;
 
+        let mut later_search = LaterSearch::begin(&database, choice).await?;
+        let later_events = later_search.run(&database, &client, choice).await?;
+
         let mut expired = Vec::new();
         if choice.record.is_none() && (choice.ids.is_empty() || !missing_ids.is_empty()) {
             // Records may have expired during the search.
@@ -160,7 +181,8 @@ impl<'a> Redelivery<'a> {
             client,
             choice,
             ends,
-            plan: Plan { types, expired, missing_ids, unreadable, revived_types },
+            later_search,
+            plan: Plan { types, expired, missing_ids, unreadable, revived_types, later_events },
         })
     }
 
@@ -168,9 +190,32 @@ impl<'a> Redelivery<'a> {
     ///
     /// # Errors
     /// If the database cannot be used. Nothing has changed then, unless the connection was lost during the commit.
-    pub async fn execute(self) -> Result<Redelivered> {
-        let Self { database, client, choice, mut ends, .. } = self;
-        let database = &database;
+    pub async fn execute(mut self) -> Result<Redelivered> {
+        self.stop_deliveries().await?;
+        self.add(Some(lock_waiting(&self.database))).await
+    }
+
+    pub(super) fn database(&self) -> &Database<'a> {
+        &self.database
+    }
+
+    /// Keeps the chosen keys' events from being added or handled, and returns the later events as they are then.
+    pub(super) async fn lock_keys(&mut self) -> Result<LaterEvents> {
+        self.stop_deliveries().await?;
+        let Self { database, client, choice, later_search, .. } = self;
+        let statements = [database.sql("SELECT {table_lock}()"), lock_waiting(database), "SELECT NULL".to_owned()];
+        database.bulk_value::<()>(&statements.join(";\n")).await?;
+        later_search.run(database, client, choice).await
+    }
+
+    /// As [`execute`](Self::execute), after [`lock_keys`](Self::lock_keys).
+    pub(super) async fn execute_locked(self) -> Result<Redelivered> {
+        self.add(None).await
+    }
+
+    /// Holds up the deliveries and other redeliveries, and copies the records that were delivered since the count.
+    async fn stop_deliveries(&mut self) -> Result<()> {
+        let Self { database, client, choice, ends, .. } = self;
         database.bulk_value::<()>(&format!("ALTER TABLE {TABLE} ALTER is_newer SET DEFAULT true")).await.map_err(
             |error| {
                 SubscriptionError::Unavailable(format!(
@@ -179,9 +224,9 @@ impl<'a> Redelivery<'a> {
             },
         )?;
         // Most of the newer records are read while the delivery continues.
-        copy_delivered(database, &client, choice, &mut ends).await?;
+        copy_delivered(database, client, choice, ends).await?;
         staging::stop_deliveries(database).await?;
-        copy_delivered(database, &client, choice, &mut ends).await?;
+        copy_delivered(database, client, choice, ends).await?;
 
         if database.bulk_value(&meets_catch_up(database)).await? {
             return Err(SubscriptionError::Unavailable(format!(
@@ -190,17 +235,25 @@ impl<'a> Redelivery<'a> {
                 database.config.name
             )));
         }
+        Ok(())
+    }
 
-        let statements = [
+    /// Inserts the events, and commits. `lock_waiting` is the statement that locks their keys, unless those are locked already.
+    async fn add(&self, lock_waiting: Option<String>) -> Result<Redelivered> {
+        let Self { database, choice, .. } = self;
+        let mut statements = vec![
             database.sql("SELECT {table_lock}()"),
             revive_types(database, choice),
             delete_outdated(database),
             mark_histories(database, choice),
-            lock_waiting(database),
+        ];
+        statements.extend(lock_waiting);
+        statements.extend([
             mark_waiting(database, "still-waiting"),
             format!("DELETE FROM {TABLE} WHERE history IN ('still-waiting', 'without-handler')"),
             delete_needless(),
             note_handled(database),
+            history::note_redeliveries(database, "c.history IS DISTINCT FROM 'set-aside'"),
             insertion(database, choice),
             staging::forget_skipped(database, &format!("USING {TABLE} c WHERE {}", staging::is_skipped(database))),
             format!("SELECT pg_notify({}, '')", literal(&database.config.table.name)),
@@ -209,7 +262,7 @@ impl<'a> Redelivery<'a> {
                  FROM {TABLE}"
             ),
             "COMMIT".to_owned(),
-        ];
+        ]);
         database.bulk_value(&statements.join(";\n")).await
     }
 }
@@ -244,7 +297,11 @@ async fn copy_delivered(database: &Database<'_>, client: &Client, choice: &Choic
 }
 
 /// The chosen partitions, and the offsets up to which they have been delivered.
-async fn delivered_logs(database: &Database<'_>, client: &Client, choice: &Choice) -> Result<(Vec<Log>, Ends)> {
+pub(super) async fn delivered_logs(
+    database: &Database<'_>,
+    client: &Client,
+    choice: &Choice,
+) -> Result<(Vec<Log>, Ends)> {
     let admin = client.admin();
     let mut logs = list_topics(&admin, database).await?.logs(&admin).await?;
     if let Some(topic) = choice.topics.iter().find(|topic| logs.iter().all(|log| log.topic != **topic)) {

@@ -1,6 +1,7 @@
 //! The statements of a redelivery. They act on the copied records in the temporary table of `staging`.
 
 use super::database::Database;
+use super::history;
 use super::redelivery::Choice;
 use super::schema::{EVENT_COLUMNS, SEQUENCE, TYPE_NAME};
 use super::staging::{self, CONTENT, TABLE};
@@ -29,15 +30,24 @@ pub(super) fn revive_types(database: &Database<'_>, choice: &Choice) -> String {
     )
 }
 
-/// Marks the records that were set aside, ignored or discarded, and those whose type is unwanted. If only ignored or
-/// discarded events are chosen, it deletes the others.
-pub(super) fn mark_histories(database: &Database<'_>, choice: &Choice) -> String {
-    let [skipped, types, wanted] = ["_skipped", "_types", "_wanted"].map(|suffix| database.name(suffix));
+/// Marks the records that were set aside, ignored or discarded.
+pub(super) fn mark_skipped(database: &Database<'_>) -> String {
+    let skipped = database.sql("{table_skipped} s LEFT JOIN {table_types} USING (name)");
     let (is_skipped, is_set_aside) = (staging::is_skipped(database), database.sql("{is_set_aside}"));
-    let Choice { is_ignored, is_discarded, .. } = choice;
     format!(
         "UPDATE {TABLE} c SET history = CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END
-         FROM {skipped} s LEFT JOIN {types} USING (name) WHERE c.history IS NULL AND {is_skipped};
+         FROM {skipped} WHERE c.history IS NULL AND {is_skipped}"
+    )
+}
+
+/// As [`mark_skipped`], and marks the records whose type is unwanted. If only ignored or discarded events are chosen, it
+/// deletes the others.
+pub(super) fn mark_histories(database: &Database<'_>, choice: &Choice) -> String {
+    let mark_skipped = mark_skipped(database);
+    let wanted = database.name("_wanted");
+    let Choice { is_ignored, is_discarded, .. } = choice;
+    format!(
+        "{mark_skipped};
          DELETE FROM {TABLE} WHERE ({is_ignored} OR {is_discarded})
             AND (history = 'ignored' AND {is_ignored} OR history = 'discarded' AND {is_discarded}) IS NOT TRUE;
          UPDATE {TABLE} e SET history = 'without-handler' WHERE history IS DISTINCT FROM 'set-aside' AND history IS DISTINCT FROM 'waiting'
@@ -89,19 +99,20 @@ pub(super) fn note_handled(database: &Database<'_>) -> String {
 
 /// Returns the counts for each type, and those of the `ids` that no record has.
 pub(super) fn counting(database: &Database<'_>, ids: &[String]) -> String {
-    let remembered = database.name("_ids");
+    let has_been_handled = history::has_been_handled(database);
     let ids = literal(&serde_json::json!(ids).to_string());
     format!(
-        "WITH events AS (
-            SELECT left({TYPE_NAME}, 255) AS name, coalesce(history, CASE WHEN i.hash IS NULL THEN 'unknown' ELSE 'handled' END) AS history
-            FROM {TABLE} e LEFT JOIN {remembered} i USING (hash)),
+        "WITH events AS MATERIALIZED (
+            SELECT left(coalesce(nullif(c.type, ''), c.topic), 255) AS name, history, is_added,
+                CASE WHEN is_added THEN {has_been_handled} ELSE false END AS was_handled
+            FROM {TABLE} c, LATERAL (SELECT coalesce(history, '') NOT IN ('waiting', 'set-aside', 'without-handler')) a (is_added)),
          listed AS (SELECT name FROM events GROUP BY name ORDER BY count(*) DESC, name LIMIT {LISTED_TYPES_MAX})
          SELECT json_build_array(
             ARRAY(SELECT json_build_object('name', coalesce(listed.name, ''),
-                    'events', count(*) FILTER (WHERE history NOT IN ('waiting', 'set-aside', 'without-handler')),
-                    'handledBefore', count(*) FILTER (WHERE history = 'handled'),
+                    'events', count(*) FILTER (WHERE is_added),
+                    'handledBefore', count(*) FILTER (WHERE was_handled),
                     'discarded', count(*) FILTER (WHERE history = 'discarded'),
-                    'unknown', count(*) FILTER (WHERE history = 'unknown'),
+                    'unknown', count(*) FILTER (WHERE was_handled IS NULL),
                     'waiting', count(*) FILTER (WHERE history IN ('waiting', 'set-aside')),
                     'withoutHandler', count(*) FILTER (WHERE history = 'without-handler'))
                 FROM events LEFT JOIN listed USING (name) GROUP BY listed.name ORDER BY listed.name),

@@ -13,7 +13,7 @@ use crate::setup::{Object, Setup, Step, ownership, roles};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the tables and functions. Raise it with each change of them. Released workers must keep working.
-pub(super) const REVISION: u32 = 8;
+pub(super) const REVISION: u32 = 9;
 /// The suffix of the table of undone events, which only pillion uses.
 pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
@@ -21,8 +21,8 @@ pub(super) const INSTALLED_REVISION: &str =
     "coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)')::int, 1)";
 /// The suffixes of the names of the tables that every revision has.
 pub(super) const TABLES: [&str; 5] = ["", "_owner", "_offsets", "_checkpoints", "_ids"];
-/// The suffixes of the tables for event types.
-pub(super) const TYPE_TABLES: [&str; 3] = ["_types", "_workers", "_skipped"];
+/// The suffixes of the tables for event types and outcomes, which the workers write too.
+pub(super) const TYPE_TABLES: [&str; 4] = ["_types", "_workers", "_skipped", "_history"];
 /// The suffixes of the tables and functions that only earlier revisions have.
 const FORMER_TABLES: [&str; 2] = ["_failures", "_aside"];
 const FORMER_FUNCTIONS: [&str; 4] = ["_track", "_recount", "_return", "_drop"];
@@ -32,7 +32,7 @@ pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
 /// The suffixes of the names of the functions that every revision has. Each declares the revision.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 /// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
-pub(super) const ADDED_FUNCTIONS: [&str; 34] = [
+pub(super) const ADDED_FUNCTIONS: [&str; 35] = [
     "_previous",
     "_fate",
     "_attach",
@@ -67,6 +67,7 @@ pub(super) const ADDED_FUNCTIONS: [&str; 34] = [
     "_discard",
     "_terminate",
     "_report",
+    "_count_failures",
 ];
 /// The trigger that gives a deleted event's turn to its successor.
 pub(crate) const TRIGGER: &str = "pillion_promote";
@@ -80,7 +81,7 @@ pub(super) const TYPE_NAME: &str = "coalesce(nullif(e.type, ''), e.topic)";
 const LOCK_CLASS: i32 = 0x7069_6c6c;
 
 /// The changes of the tables: the revision, the suffixes of the objects that it has added, and its SQL.
-const MIGRATIONS: [(u32, &[&str], &str); 6] = [
+const MIGRATIONS: [(u32, &[&str], &str); 7] = [
     (
         1,
         &["", "_owner", "_offsets", "_checkpoints", "_ids", "_retry", "_checkpoints_age", "_ids_age"],
@@ -91,6 +92,7 @@ const MIGRATIONS: [(u32, &[&str], &str); 6] = [
     (5, &[UNDONE_TABLE], include_str!("migrations/005_undone_events.sql")),
     (7, &["_key", "_unchecked", "_ready"], include_str!("migrations/007_queue.sql")),
     (8, &["_types_paused", "_discards"], include_str!("migrations/008_outcomes.sql")),
+    (9, &["_history", "_history_age"], include_str!("migrations/009_history.sql")),
 ];
 /// The files with the functions, in the order in which they are created.
 const FUNCTION_FILES: [&str; 6] = [

@@ -70,12 +70,17 @@ pub(super) async fn stop_deliveries(database: &Database<'_>) -> Result<()> {
 impl<'a> Staging<'a> {
     /// Unless it `keeps_payloads`, the table's payloads are null.
     pub(super) fn new(database: &'a Database<'a>, client: &Client, keeps_payloads: bool) -> Self {
+        Self::of_table(TABLE, database, client, keeps_payloads)
+    }
+
+    /// As [`new`](Self::new), for another temporary table with the same columns.
+    pub(super) fn of_table(table: &str, database: &'a Database<'a>, client: &Client, keeps_payloads: bool) -> Self {
         let values = EVENT_COLUMNS.replace("headers", "headers::jsonb");
         let values = if keeps_payloads { values } else { values.replace("payload", "NULL") };
         let (parameters, variant) = (placeholders(13), database.sql("{variant}"));
         // A topic may have an event twice, and the first copy counts.
         let insert = format!(
-            "WITH inserted AS (INSERT INTO {TABLE} (hash, content, variant, {EVENT_COLUMNS})
+            "WITH inserted AS (INSERT INTO {table} (hash, content, variant, {EVENT_COLUMNS})
                 SELECT hash, {CONTENT}, {variant}, {values} FROM unnest({parameters}) e (hash, {EVENT_COLUMNS}) ON CONFLICT DO NOTHING)
              SELECT 1"
         );

@@ -30,6 +30,8 @@ pub(super) enum Subject {
     Key(String),
     /// Such a key, or an event id or a trace id.
     Any { key: String, id: String },
+    /// A key or an event id that begins with this text.
+    Beginning(String),
     /// The share groups' dead letters of these records, which are sorted.
     LettersOf(Vec<Origin>),
 }
@@ -64,6 +66,11 @@ impl Subject {
                 let is_id = |own: &str| own == id || id.len() >= 32 && own.eq_ignore_ascii_case(id);
                 let is_in_trace = id.len() == 32 && record.trace_id().as_deref().is_some_and(is_id);
                 is_in_trace || record.has_key(key) || record.event_id().is_some_and(is_id)
+            }
+            Self::Beginning(prefix) => {
+                let texts = [record.key_text(), record.event_id()];
+                texts.into_iter().flatten().any(|text| text.starts_with(prefix))
+                    || record.plain_key().is_some_and(|key| key.starts_with(prefix))
             }
             Self::LettersOf(origins) => record.origin().is_some_and(|origin| origins.binary_search(&origin).is_ok()),
         }

@@ -1,5 +1,7 @@
 //! A timeline shows only committed records and only what its user may see, and skips no partition.
 
+use std::collections::BTreeSet;
+
 use pillion_client::AclOperation::{Describe, Read};
 use pillion_client::AclResourceType::{Group, Topic};
 use pillion_client::{Acl, Header, ProducerConfig, ProducerRecord, TransactionalConfig, murmur2};
@@ -28,6 +30,7 @@ async fn a_timeline_follows_the_acls() {
         assert!(body.contains(expected), "{expected}: {body}");
     }
     assert!(!body.contains("hidden-") && !body.contains("shop"), "{body}");
+    assert!(body.contains(r#""subscriptions":[]"#), "{body}");
     assert_eq!(send_as(&scene.console, "alice", "/api/timeline?q=", "").await.status, 400);
     scene.stop().await;
 }
@@ -111,6 +114,38 @@ async fn a_binary_integer_is_found_even_if_its_bytes_are_text() {
     scene.topic("orders", 1, &[]).await;
     scene.produce("orders", "ABCD", b"placed", &[]).await;
     assert_eq!(count(&scene.get(&format!("/api/timeline?q={}", i32::from_be_bytes(*b"ABCD"))).await.json()), 1);
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_long_timeline_is_paged_to_its_oldest_record() {
+    let scene = Scene::new(&[]).await;
+    for topic in ["orders", "payments"] {
+        fill(&scene, topic, (0..230).map(|number| (number % 4, "42".to_owned()))).await;
+    }
+    let mut seen = BTreeSet::new();
+    let mut resume = String::new();
+    for (shown, omitted) in [(200, 260), (200, 60), (60, 0)] {
+        let page = finished(&scene, &format!("42{resume}")).await;
+        assert_eq!((count(&page), &page["omitted"], page["resume"].is_null()), (shown, &omitted.into(), omitted == 0));
+        let events = page["events"].as_array().unwrap().iter();
+        seen.extend(events.map(|event| format!("{} {}", event["source"], event["id"])));
+        resume = format!("&resume={}", page["resume"].as_str().unwrap_or_default());
+    }
+    assert_eq!(seen.len(), 460);
+    assert_eq!(scene.get("/api/timeline?q=42&resume=nonsense").await.status, 400);
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_shortened_key_finds_its_records_and_says_that_it_is_a_beginning() {
+    let scene = Scene::new(&[]).await;
+    scene.topic("orders", 1, &[]).await;
+    scene.produce("orders", &"k".repeat(3000), b"placed", &[]).await;
+    scene.produce("orders", &"k".repeat(199), b"other", &[]).await;
+    let found = scene.get(&format!("/api/timeline?q={}%E2%80%A6", "k".repeat(200))).await.json();
+    assert!(count(&found) == 1 && found["events"][0]["key"] == format!("{}…", "k".repeat(200)), "{found}");
+    assert!(found["notes"].to_string().contains("shortened"), "{found}");
     scene.stop().await;
 }
 

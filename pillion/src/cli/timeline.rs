@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use pillion_cdc::subscription::SubscriptionConfig;
-use pillion_console::timeline::{Event, Lookup, Timeline};
+use pillion_console::timeline::{Consumer, Event, Lookup, Place, Timeline};
 
 use super::cluster::ClusterFlags;
 use super::configured::Configured;
@@ -41,6 +41,9 @@ pub(super) struct Arguments {
     /// Maximum number of records to show
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
+    /// Show the older records after a cut result, which has named this cursor
+    #[arg(long, value_name = "CURSOR")]
+    resume: Option<Place>,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -70,8 +73,9 @@ impl Arguments {
                 topics: self.topics,
                 search_time: self.search_time,
                 limit: self.limit.into(),
+                resume: self.resume,
                 connectors: connectors.into_iter().map(|(name, config)| (name, Arc::new(config.into()))).collect(),
-                names_senders: true,
+                is_monitor: true,
                 subscriptions: subscriptions.into_iter().map(Arc::new).collect(),
                 denied: Arc::default(),
                 without_databases: has_no_database.then_some("add --config FILE or --postgres URL"),
@@ -98,6 +102,9 @@ fn write(out: &mut impl Write, timeline: &Timeline) -> io::Result<()> {
         counted(timeline.topics, "topic")
     )?;
     timeline.notes.iter().try_for_each(|note| writeln!(out, "{}", escaped(note)))?;
+    if let Some(cursor) = &timeline.resume {
+        writeln!(out, "To see the older matches, raise --limit, or repeat the command with --resume={cursor}")?;
+    }
     if timeline.timed_out {
         writeln!(out, "To search further, raise --search-time or select a --topic.")?;
     }
@@ -112,6 +119,8 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
         "outbox" if event.state.is_some() => Some("[topic not searched]".to_owned()),
         "outbox" => Some("[not found in topics]".to_owned()),
         "dead-letter" => Some(format!("[dead letter, {}]", event.state.unwrap_or("state unknown"))),
+        "scheduled" if event.state == Some("rejected") => Some("[rejected by the outbox]".to_owned()),
+        "scheduled" if event.state.is_some() => Some("[overdue, will be retried]".to_owned()),
         kind => Some(format!("[{kind}]")),
     };
     let position = event.partition.zip(event.offset).map(|(partition, offset)| format!(" {partition}:{offset}"));
@@ -119,14 +128,21 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
     writeln!(out, "{}", escaped(&joined(&[event.timestamp_ms.map(instant), event.event_type.clone(), source, label])))?;
     let ids = joined(&[named("key", &event.key), named("id", &event.id), named("trace", &event.trace_id)]);
     let content = named("error:", &event.error).or(event.summary.clone());
-    let consumers = event.consumers.iter().map(|one| {
-        let detail = one.detail.as_ref().map(|detail| format!(" ({detail})")).unwrap_or_default();
-        let outcome = one.outcome.map(|outcome| format!(", {}", outcome.replace('-', " "))).unwrap_or_default();
-        format!("{} {}: {}{outcome}{detail}", one.kind.replace('-', " "), one.name, one.state)
-    });
+    let consumers = event.consumers.iter().map(consumer_line);
     let sender = named("from", &event.sender);
     for line in [ids].into_iter().chain(content).chain(sender).chain(consumers).filter(|line| !line.is_empty()) {
         writeln!(out, "  {}", escaped(&line))?;
     }
     writeln!(out)
+}
+
+fn consumer_line(consumer: &Consumer) -> String {
+    let mut line = format!("{} {}: {}", consumer.kind.replace('-', " "), consumer.name, consumer.verdict);
+    if let Some(detail) = &consumer.detail {
+        line += &format!(" ({detail})");
+    }
+    if !consumer.remarks.is_empty() {
+        line += &format!(". {}", consumer.remarks.join(" "));
+    }
+    line
 }

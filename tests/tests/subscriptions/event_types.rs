@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use pillion_test_kit::{Pillion, http};
 use pillion_test_postgres::HeldPort;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::scene::{Scene, until_shown, words};
 
@@ -140,7 +140,7 @@ async fn skipping_an_oversized_record_does_not_skip_the_unwanted_ones_before_it(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_timeline_tells_the_outcomes_apart_and_redelivers_one_event() -> Result<()> {
+async fn the_timeline_tells_the_outcomes_apart() -> Result<()> {
     let scene = Scene::start().await?;
     let console = HeldPort::any()?;
     let _running = scene.subscribe_with_console(&console)?;
@@ -168,29 +168,7 @@ async fn the_timeline_tells_the_outcomes_apart_and_redelivers_one_event() -> Res
     let passed = "passed/handled passed/ignored passed/set-aside passed/discarded passed/discarded";
     assert_eq!(outcomes().await?, format!("{passed} pending/being-handled pending/null"));
     let printed = scene.configured("timeline a", &[]).succeed().await?;
-    assert!(
-        printed.contains("billing: passed, set aside") && printed.contains("billing: passed, handled"),
-        "{printed}"
-    );
-
-    worker.batch_execute("COMMIT").await?;
-    let redeliver = |offset| {
-        let body = json!({ "name": "billing", "topic": "orders", "partition": 0, "offset": offset });
-        let address = address.clone();
-        async move {
-            anyhow::Ok(
-                http::request(&address, "POST", "/api/subscription/redeliver", &["x-pillion-console: 1"], Some(&body))
-                    .await?
-                    .body,
-            )
-        }
-    };
-    assert_eq!(redeliver(3).await?, json!({ "count": 1, "hasHandler": true, "wasHeld": false }));
-    assert_eq!(redeliver(3).await?, json!({ "count": 0, "hasHandler": true, "wasHeld": false }));
-    assert_eq!(redeliver(1).await?, json!({ "count": 0, "hasHandler": false, "wasHeld": false }));
-    assert!(redeliver(99).await?["error"].is_string());
-    assert_eq!(scene.handle("Placed").await?, "a4 a7");
-    assert_eq!(outcomes().await?.split(' ').nth(3), Some("passed/handled"));
+    assert!(printed.contains("billing: no handler, set aside") && printed.contains("billing: handled"), "{printed}");
     Ok(())
 }
 

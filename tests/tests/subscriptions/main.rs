@@ -8,6 +8,7 @@ mod concurrency;
 mod event_types;
 mod fairness;
 mod handlers;
+mod histories;
 mod logs;
 mod memory;
 mod merging;

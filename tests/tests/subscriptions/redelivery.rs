@@ -119,7 +119,7 @@ async fn a_key_ends_with_its_newest_event_although_workers_continue_during_a_red
 
     // The command has read the topic, and is about to count the events.
     let (blocker, worker) = (scene.postgres.connect().await?, scene.postgres.connect().await?);
-    blocker.batch_execute("BEGIN; LOCK received_events_skipped").await?;
+    blocker.batch_execute("BEGIN; LOCK received_events_history").await?;
     let mut command = scene.command("redeliver billing --all --yes").spawn()?;
     scene.until(&waits_for("relation"), "1").await?;
     scene.produce("c1#4:Placed a3#5:Placed a4#6:Placed").await?;

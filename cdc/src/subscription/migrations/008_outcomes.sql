@@ -6,7 +6,7 @@ IF to_regclass('{table_types_paused}') IS NULL OR to_regclass('{table_discards}'
     -- `discard` describes a discarded event, and has the reason.
     ALTER TABLE {table_skipped} ADD IF NOT EXISTS discard jsonb;
     CREATE INDEX IF NOT EXISTS {index_types_paused} ON {table_types} (paused_until) WHERE paused_until IS NOT NULL;
-    CREATE INDEX IF NOT EXISTS {index_discards} ON {table_skipped} (stored_at) WHERE discard IS NOT NULL;
+    CREATE INDEX IF NOT EXISTS {index_discards} ON {table_skipped} (stored_at, variant, fingerprint) WHERE discard IS NOT NULL;
     -- An event without an error now counts as postponed.
     UPDATE {table} SET error = '' WHERE retry_at IS NOT NULL AND attempts > 0 AND error IS NULL;
 END IF;

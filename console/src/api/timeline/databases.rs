@@ -4,27 +4,38 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use pillion_cdc::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
-use pillion_cdc::subscription::received;
+use pillion_cdc::subscription::{are_undone, received};
 use pillion_client::{AclOperation, Client, TopicListing};
 use pillion_trace_context::redact;
 use tokio::time::{Instant, timeout_at};
 
+use super::event::{beginning, shortened_text};
 use super::subscriptions::merge;
 use super::{Event, Lookup, STEP_TIME_MAX, Timeline};
-use crate::api::change::{plain_key, shortened};
+use crate::api::change::plain_key;
 
 /// The rows of one table that are shown without a record, and of all tables.
 const ROWS_MAX: usize = 50;
 const ALL_ROWS_MAX: usize = 150;
 
-pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut Timeline) {
-    let term = Term { text: &lookup.term, key: &plain_key(&lookup.term), limit: ROWS_MAX + 1 };
+pub(super) async fn add(lookup: &Lookup, client: &Client, topics: &[TopicListing], timeline: &mut Timeline) {
+    let term = Term {
+        text: &lookup.term,
+        key: &plain_key(&lookup.term),
+        prefix: beginning(&lookup.term),
+        limit: ROWS_MAX + 1,
+    };
     let sought: Vec<_> = timeline.events.iter().filter_map(|event| event.sought.clone()).collect();
     let ids: Vec<_> = timeline.events.iter().filter_map(|event| event.id.clone()).collect();
     if lookup.denied.hides(None) {
         timeline.note("Rows are not shown if an ACL denies you their topic, or if their topic is unknown.");
     }
     let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, lookup, timeline };
+    if !lookup.subscriptions.is_empty() && !sought.is_empty() {
+        let undone = reader.read("the list of undone events", Box::pin(are_undone(client, topics, &sought))).await;
+        let records = reader.timeline.events.iter_mut().filter(|event| event.sought.is_some());
+        records.zip(undone.unwrap_or_default()).for_each(|(event, is_undone)| event.is_undone = is_undone);
+    }
     for config in &lookup.subscriptions {
         let source = format!("subscription {}", config.name);
         if let Some(found) = reader.read(&source, received(config, term, &sought)).await {
@@ -35,11 +46,12 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
     }
     for (name, config) in lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled()) {
         let unsent = |kind, row| Event { sender: Some(name.clone()), ..event(kind, row) };
+        let scheduled = |row: Row| Event { state: scheduled_state(row.error.as_deref()), ..unsent("scheduled", row) };
         let source = format!("the scheduled events in {}", config.postgres);
         let rows = reader.read(&source, scheduled_rows(config, term)).await;
-        reader.add(&source, rows.into_iter().flatten().map(|row| unsent("scheduled", row)).collect());
+        reader.add(&source, rows.into_iter().flatten().map(scheduled).collect());
         // Otherwise the rows of records that were left out on purpose would look unpublished.
-        if lookup.topics.is_empty() && reader.timeline.omitted == 0 {
+        if lookup.topics.is_empty() && reader.timeline.omitted == 0 && lookup.resume.is_none() {
             let source = format!("the outbox in {}", config.postgres);
             let rows = reader.read(&source, outbox_rows(config, term, &ids)).await;
             reader.add(&source, rows.into_iter().flatten().map(|row| unsent("outbox", row)).collect());
@@ -54,9 +66,7 @@ pub(super) async fn mark_unverified(client: &Client, timeline: &mut Timeline) {
     let rows = timeline.events.iter().filter(|event| event.kind == "outbox");
     let deadline = Instant::now() + STEP_TIME_MAX;
     for topic in rows.filter_map(|event| event.topic.clone()).collect::<BTreeSet<_>>() {
-        if let Ok(Ok(allowed)) = timeout_at(deadline, client.admin().topic_operations(&topic)).await
-            && allowed.is_none_or(|allowed| allowed & (1 << AclOperation::Read as i32) != 0)
-        {
+        if timeout_at(deadline, may_read(client, &topic)).await == Ok(true) {
             continue;
         }
         let rows = timeline.events.iter_mut().filter(|one| one.kind == "outbox" && one.topic.as_ref() == Some(&topic));
@@ -66,6 +76,12 @@ pub(super) async fn mark_unverified(client: &Client, timeline: &mut Timeline) {
     if timeline.events.iter().any(|event| event.kind == "outbox" && event.state.is_none()) {
         timeline.note("A row that is not found in topics is unpublished, or retention has removed its record.");
     }
+}
+
+/// Whether the client's user may read a topic's records. An error counts as no.
+pub(in crate::api) async fn may_read(client: &Client, topic: &str) -> bool {
+    let allowed = client.admin().topic_operations(topic).await;
+    allowed.is_ok_and(|allowed| allowed.is_none_or(|allowed| allowed & (1 << AclOperation::Read as i32) != 0))
 }
 
 /// Bounds the time and the rows of all queries.
@@ -81,7 +97,7 @@ impl Reader<'_> {
         let reason = match timeout_at(self.deadline.min(Instant::now() + STEP_TIME_MAX), query).await {
             Ok(Ok(found)) => return Some(found),
             Ok(Err(error)) => redact::text(&error.to_string()),
-            Err(_) => "the database did not respond in time".to_owned(),
+            Err(_) => "there was no response in time".to_owned(),
         };
         self.timeline.note(&format!("Could not read {source}: {reason}."));
         None
@@ -89,6 +105,9 @@ impl Reader<'_> {
 
     fn add(&mut self, source: &str, mut events: Vec<Event>) {
         let is_cut = events.len() > ROWS_MAX;
+        events.retain(|event| self.lookup.has_on_page(event, self.timeline.resume.as_ref()));
+        // Rows that are all on other pages do not make this one incomplete.
+        let is_cut = is_cut && !events.is_empty();
         events.retain(|event| !self.lookup.denied.hides(event.topic.as_deref()));
         let shown = events.len().min(ROWS_MAX).min(self.room);
         if is_cut || shown < events.len() {
@@ -99,8 +118,14 @@ impl Reader<'_> {
     }
 }
 
+/// A scheduled event's error shows whether the outbox has rejected it, or whether its release is retried.
+fn scheduled_state(error: Option<&str>) -> Option<&'static str> {
+    error.map(|error| if error.starts_with("will be retried") { "retrying" } else { "rejected" })
+}
+
 pub(super) fn event(kind: &'static str, row: Row) -> Event {
     let Row { source, topic, timestamp_ms, key, id, event_type, trace_id, payload, error } = row;
-    let summary = payload.map(|payload| shortened(&payload, 500));
+    let summary = payload.as_deref().map(shortened_text);
+    let error = error.as_deref().map(shortened_text);
     Event { kind, source, topic, timestamp_ms, key, id, event_type, trace_id, summary, error, ..Event::default() }
 }

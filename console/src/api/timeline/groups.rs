@@ -4,7 +4,6 @@ use pillion_client::lag::{PartitionLag, stored_offsets};
 use pillion_client::{Admin, AdminError, Client, GroupListing};
 
 use super::{Consumer, Timeline};
-use crate::api::change::shortened;
 use crate::api::error::{ApiError, with_causes};
 
 const GROUPS_PER_EVENT_MAX: usize = 20;
@@ -61,7 +60,7 @@ fn compare(group: &GroupListing, positions: &[PartitionLag], timeline: &mut Time
             Some(position) if position.committed > event.offset => before,
             _ => after,
         };
-        event.consumers.push(Consumer { kind, name: shortened(name, 255), state, outcome: None, detail: None });
+        event.consumers.push(Consumer::new(kind, name, state));
         if event.consumers.len() > GROUPS_PER_EVENT_MAX {
             event.consumers.remove(event.consumers.iter().rposition(|one| one.state == "passed").unwrap_or(0));
             is_cut = true;

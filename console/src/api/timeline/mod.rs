@@ -5,11 +5,14 @@
 mod databases;
 mod event;
 mod groups;
+mod page;
 mod partition;
+mod place;
 mod placement;
 mod senders;
 mod subscriptions;
 mod topics;
+mod wording;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +27,9 @@ use pillion_client::{AdminError, Client};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+pub(super) use self::databases::may_read;
 pub use self::event::{Consumer, Event};
+pub use self::place::Place;
 use super::Api;
 use super::change::shortened;
 use super::cluster::ClusterClient;
@@ -51,10 +56,12 @@ pub struct Lookup {
     pub search_time: Duration,
     /// The most records to return.
     pub limit: usize,
+    /// The cursor from the previous page, which had the later events.
+    pub resume: Option<Place>,
     /// The connectors with their names, for their schema registries and databases.
     pub connectors: Vec<(String, Arc<Connector>)>,
-    /// Whether the user may see the connectors' names.
-    pub names_senders: bool,
+    /// Whether the user may see the connectors and the subscriptions.
+    pub is_monitor: bool,
     /// The subscriptions, for their databases.
     pub subscriptions: Vec<Arc<SubscriptionConfig>>,
     /// The topics whose rows must not be shown.
@@ -77,8 +84,12 @@ pub struct Timeline {
     pub complete_topics: usize,
     /// Whether more time would have searched more.
     pub timed_out: bool,
-    /// The number of matches beyond the limit.
+    /// The number of older matches beyond the limit.
     pub omitted: u64,
+    /// The cursor for the page with those.
+    pub resume: Option<Place>,
+    /// The subscriptions that the lookup knows, if the user may see their pages.
+    pub subscriptions: Vec<String>,
     /// Sentences about what could not be seen.
     pub notes: Vec<String>,
 }
@@ -86,22 +97,25 @@ pub struct Timeline {
 #[derive(Debug, Deserialize)]
 pub(super) struct Parameters {
     q: String,
+    limit: Option<usize>,
+    resume: Option<String>,
 }
 
 /// Handles `/api/timeline`.
 pub(super) async fn show(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
-    Query(Parameters { q }): Query<Parameters>,
+    Query(Parameters { q, limit, resume }): Query<Parameters>,
 ) -> Result<Json<Timeline>, ApiError> {
     let is_denied = !api.watched.permits(Role::Operator);
     let lookup = Lookup {
         term: Lookup::parse_term(&q).map_err(ApiError::bad)?,
         topics: Vec::new(),
         search_time: CONSOLE_SEARCH_TIME,
-        limit: CONSOLE_EVENTS_MAX,
+        limit: limit.unwrap_or(CONSOLE_EVENTS_MAX).clamp(1, CONSOLE_EVENTS_MAX),
+        resume: resume.as_deref().map(str::parse).transpose().map_err(ApiError::bad)?,
         connectors: api.watched.connectors().into_iter().map(|one| (one.name, one.handle)).collect(),
-        names_senders: api.watched.permits(Role::Monitor),
+        is_monitor: api.watched.permits(Role::Monitor),
         subscriptions: api.watched.subscriptions().into_iter().map(|one| one.config).collect(),
         denied: api.watched.viewer().denied(),
         without_databases: is_denied.then_some("that requires the Alter permission on the cluster"),
@@ -152,10 +166,11 @@ impl Lookup {
         if let Some(reason) = self.without_databases {
             timeline.note(&format!("The outbox, scheduled events and subscriptions' tables were not read: {reason}."));
         } else {
-            databases::add(self, &listed, &mut timeline).await;
+            databases::add(self, client, &listed, &mut timeline).await;
             databases::mark_unverified(client, &mut timeline).await;
         }
-        if self.names_senders {
+        if self.is_monitor {
+            timeline.subscriptions = self.subscriptions.iter().map(|config| config.name.clone()).collect();
             let naming = Box::pin(senders::add(self, client, &progress_topics, &mut timeline.events));
             if timeout(SENDERS_TIME_MAX, naming).await.is_err() {
                 timeline.note("Some senders were not identified in time.");
@@ -165,11 +180,24 @@ impl Lookup {
             timeline.note("Only the topics and groups that the ACLs let you see were searched.");
         }
         if timeline.omitted > 0 {
-            timeline.note(&format!("Older matches in the busiest topics are not shown: {}.", timeline.omitted));
+            timeline.note(&format!("Only the newest matches are shown. Older ones: {}.", timeline.omitted));
+        }
+        if event::beginning(&self.term).is_some() {
+            timeline.note("The key or id is shortened, so this shows all that begin with it.");
         }
         topic_notes.iter().for_each(|note| timeline.note(note));
-        timeline.events.sort_by(|one, other| one.order().cmp(&other.order()));
+        timeline.events.sort_by_cached_key(Event::order);
+        for consumer in timeline.events.iter_mut().flat_map(|event| &mut event.consumers) {
+            consumer.verdict = wording::verdict(consumer);
+            consumer.remarks = wording::remarks(consumer);
+        }
         Ok(timeline)
+    }
+
+    /// Whether a table's row belongs on the page that begins at `first`, or that has all earlier events.
+    fn has_on_page(&self, row: &Event, first: Option<&Place>) -> bool {
+        let place = row.order();
+        first.is_none_or(|first| place >= *first) && self.resume.as_ref().is_none_or(|before| place < *before)
     }
 }
 

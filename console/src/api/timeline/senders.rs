@@ -6,6 +6,7 @@ use pillion_cdc::admin::lookup::{Row, Term, outbox_rows};
 use pillion_cdc::publish::authorship::own_producer_ids;
 use pillion_client::{Client, TopicListing};
 
+use super::event::beginning;
 use super::{Event, Lookup};
 use crate::api::change::plain_key;
 
@@ -39,7 +40,8 @@ async fn add_by_row(lookup: &Lookup, events: &mut [Event]) {
     if !events.iter().any(|event| event.kind == "record" && event.sender.is_none() && event.id.is_some()) {
         return;
     }
-    let term = Term { text: &lookup.term, key: &plain_key(&lookup.term), limit: ROWS_MAX };
+    let term =
+        Term { text: &lookup.term, key: &plain_key(&lookup.term), prefix: beginning(&lookup.term), limit: ROWS_MAX };
     let mut claims = Vec::new();
     for (name, config) in &lookup.connectors {
         if !config.capture.is_enabled() {

@@ -2,91 +2,121 @@
 
 use std::time::Duration;
 
-use pillion_cdc::subscription::{Received, SkipReason, WaitingEvent};
+use pillion_cdc::subscription::{Received, RecordFacts, SkipReason, WaitingEvent};
 use pillion_client::TopicListing;
 
 use super::databases::event;
+use super::event::shortened_text;
 use super::{Consumer, Event};
 use crate::problems::age;
 
-/// The values of [`Consumer`]'s fields `state`, `outcome` and `detail`.
-type Progress = (&'static str, Option<&'static str>, Option<String>);
-
 /// Sets a subscription's progress in `events`, and returns its waiting events that are not among them.
+/// `found` has the facts of the events' sought records, in their order.
 pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Event]) -> Vec<Event> {
-    let set = |event: &mut Event, (state, outcome, detail): Progress| {
-        event.consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
-        event.consumers.push(Consumer { kind: "subscription", name: name.to_owned(), state, outcome, detail });
-    };
     // Equal names and offsets mean nothing in another cluster, or in a recreated topic.
     let next_offset = |event: &Event| {
         let id = topics.iter().find(|topic| topic.name == event.source)?.topic_id.to_string();
         let wanted = (&event.source, &id, event.partition?);
         found.offsets.iter().find(|(topic, id, partition, _)| (topic, id, *partition) == wanted).map(|one| one.3)
     };
-    for event in events.iter_mut() {
-        match next_offset(event) {
-            Some(next) if Some(next) > event.offset => set(event, progress_of_passed(event, &found)),
-            Some(_) => set(event, ("waiting", None, None)),
-            None => {}
-        }
+    let mut is_shown = vec![false; found.events.len()];
+    let sought = Vec::from_iter((0..events.len()).filter(|index| events[*index].sought.is_some()));
+    for (index, facts) in sought.into_iter().zip(&found.records) {
+        let event = &events[index];
+        let Some(next_offset) = next_offset(event) else { continue };
+        let waiting = found.events.iter().position(|waiting| is_row_of(waiting, event));
+        let history = found.shows_skipped.then_some(facts.history);
+        let consumer = match waiting {
+            Some(waiting) => {
+                is_shown[waiting] = true;
+                Consumer { history, ..of_waiting(name, &found.events[waiting]) }
+            }
+            None if Some(next_offset) <= event.offset => Consumer::new("subscription", name, "waiting"),
+            None if facts.is_repeat && is_copy(event, events) => {
+                Consumer { is_duplicate: true, ..Consumer::new("subscription", name, "passed") }
+            }
+            None => Consumer { history, ..of_passed(name, event, facts, &found) },
+        };
+        let consumers = &mut events[index].consumers;
+        consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
+        consumers.push(consumer);
     }
 
-    let mut others = Vec::new();
-    for waiting in found.events {
-        let progress = progress_of_waiting(&waiting);
-        let (partition, offset) = (Some(waiting.partition), Some(waiting.offset));
-        let topic = Some(waiting.row.source.clone());
-        let mut own = Event { topic, partition, offset, error: None, ..event("record", waiting.row) };
-        match events.iter_mut().find(|event| event.position() == own.position() && next_offset(event).is_some()) {
-            Some(event) => set(event, progress),
-            None if waiting.is_match => {
-                set(&mut own, progress);
-                others.push(own);
-            }
-            None => {}
-        }
-    }
-    others
+    let others = found.events.into_iter().zip(is_shown).filter(|(waiting, is_shown)| waiting.is_match && !is_shown);
+    let others = others.map(|(waiting, _)| Event {
+        topic: Some(waiting.row.source.clone()),
+        partition: Some(waiting.partition),
+        offset: Some(waiting.offset),
+        consumers: vec![of_waiting(name, &waiting)],
+        error: None,
+        ..event("record", waiting.row)
+    });
+    others.collect()
 }
 
-fn progress_of_waiting(waiting: &WaitingEvent) -> Progress {
+fn is_row_of(waiting: &WaitingEvent, event: &Event) -> bool {
+    waiting.row.source == event.source
+        && event.partition == Some(waiting.partition)
+        && event.offset == Some(waiting.offset)
+}
+
+/// Whether another record had the event first. A delivery also skips an event's only record if it reads that again, as after
+/// a reset or in a rebuilt topic.
+fn is_copy(event: &Event, events: &[Event]) -> bool {
+    let is_original = |other: &Event| {
+        other.sought.is_some()
+            && (&other.source, &other.id, &other.event_type) == (&event.source, &event.id, &event.event_type)
+            && (&other.key, &other.summary) == (&event.key, &event.summary)
+            && other.order() < event.order()
+    };
+    event.is_republished || event.id.is_some() && events.iter().any(is_original)
+}
+
+fn of_waiting(name: &str, waiting: &WaitingEvent) -> Consumer {
     let WaitingEvent { seq, attempts, .. } = waiting;
-    let outcome = waiting.is_taken.then_some("being-handled");
-    match (waiting.blocked_by, waiting.postponed_for_ms, waiting.postponed_by) {
+    let (state, detail) = match (waiting.blocked_by, waiting.postponed_for_ms, waiting.postponed_by) {
         _ if waiting.is_failing => {
             let error = waiting.row.error.as_deref().filter(|error| !error.is_empty()).unwrap_or("no error");
-            ("failing", outcome, Some(format!("seq {seq}; attempts: {attempts}; {error}")))
+            ("failing", Some(format!("seq {seq}; attempts: {attempts}; {}", shortened_text(error))))
         }
-        (Some(blocker), ..) => ("blocked", outcome, Some(format!("seq {blocker} has the same key and is failing"))),
-        (_, Some(ms), _) => {
-            ("postponed", outcome, Some(format!("seq {seq}; due in {}", age(Duration::from_millis(ms)))))
-        }
-        (.., Some(first)) => ("pending", outcome, Some(format!("seq {first} has the same key and is postponed"))),
-        _ => ("pending", outcome, None),
-    }
-}
-
-fn progress_of_passed(event: &Event, found: &Received) -> Progress {
-    let position = event.position();
-    let skipped = found.skipped.iter().find(|it| Some((it.0.clone(), it.1, it.2)) == position);
-    let (outcome, reason) = match skipped {
-        Some((.., SkipReason::SetAside, _)) => (Some("set-aside"), None),
-        Some((.., SkipReason::Ignored, _)) => (Some("ignored"), None),
-        Some((.., SkipReason::Discarded, reason)) => (Some("discarded"), reason.clone()),
-        None => (outcome_of_unskipped(event, found), None),
+        (Some(blocker), ..) => ("blocked", Some(format!("seq {blocker} has the same key and is failing"))),
+        (_, Some(ms), _) => ("postponed", Some(format!("seq {seq}; due in {}", age(Duration::from_millis(ms))))),
+        (.., Some(first)) => ("pending", Some(format!("seq {first} has the same key and is postponed"))),
+        _ => ("pending", None),
     };
-    ("passed", outcome, reason)
+    let outcome = waiting.is_taken.then_some("being-handled");
+    Consumer { outcome, detail, ..Consumer::new("subscription", name, state) }
 }
 
-/// The outcome of a record that the subscription has passed, or `None` if its tables no longer show that.
-fn outcome_of_unskipped(event: &Event, found: &Received) -> Option<&'static str> {
-    let (topic, partition, offset) = event.position()?;
-    // A republished event waits under the position of its first record.
-    let is_same =
-        |waiting: &WaitingEvent| waiting.row.source == topic && event.id.is_some() && waiting.row.id == event.id;
-    let was_delivered = found.delivered_from.iter().any(|it| (&it.0, it.1) == (&topic, partition) && it.2 <= offset);
-    (was_delivered && found.shows_skipped && !found.events.iter().any(is_same)).then_some("handled")
+fn of_passed(name: &str, event: &Event, facts: &RecordFacts, found: &Received) -> Consumer {
+    let unknown = |reason: &str| (None, Some(reason.to_owned()));
+    let (outcome, detail) = match facts.skipped {
+        Some(SkipReason::SetAside) => (Some("set-aside"), None),
+        Some(SkipReason::Ignored) => (Some("ignored"), None),
+        Some(SkipReason::Discarded) => (Some("discarded"), facts.reason.as_deref().map(shortened_text)),
+        None if event.is_undone && facts.history.redeliveries == 0 => {
+            unknown("its sender has lost the event, so it was skipped unless it had been handled by then")
+        }
+        None if waits_elsewhere(event, found) => unknown("an event with this id waits under another record"),
+        None if !found.shows_skipped => unknown("the subscription takes its ids from another header"),
+        None if was_delivered(event, found) || facts.history.redeliveries > 0 => (Some("handled"), None),
+        None => unknown("the record is older than the subscription's memory, its start or its last reset"),
+    };
+    Consumer { outcome, detail, ..Consumer::new("subscription", name, "passed") }
+}
+
+/// An event waits under the position of the record that has delivered it, which may be a copy or in a former topic.
+fn waits_elsewhere(event: &Event, found: &Received) -> bool {
+    let is_same = |waiting: &WaitingEvent| {
+        waiting.row.source == event.source && waiting.row.id == event.id && waiting.row.event_type == event.event_type
+    };
+    event.id.is_some() && found.events.iter().any(is_same)
+}
+
+fn was_delivered(event: &Event, found: &Received) -> bool {
+    found.delivered_from.iter().any(|(topic, partition, from)| {
+        *topic == event.source && Some(*partition) == event.partition && Some(*from) <= event.offset
+    })
 }
 
 #[cfg(test)]
@@ -101,10 +131,10 @@ mod tests {
                 offsets: Vec::new(),
                 events: Vec::new(),
                 delivered_from: vec![("orders".to_owned(), 0, delivered_from)],
-                skipped: Vec::from_iter(skipped.map(|reason| ("orders".to_owned(), 0, 7, reason, None))),
+                records: Vec::new(),
                 shows_skipped,
             };
-            progress_of_passed(&event, &found).1
+            of_passed("billing", &event, &RecordFacts { skipped, ..RecordFacts::default() }, &found).outcome
         };
         assert_eq!(outcome(7, None, true), Some("handled"));
         assert_eq!(outcome(7, Some(SkipReason::Discarded), true), Some("discarded"));

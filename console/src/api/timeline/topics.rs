@@ -12,6 +12,8 @@ use pillion_client::{Client, ListedOffset, Offset, TopicListing};
 use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
+use super::event::beginning;
+use super::page::Page;
 use super::partition::Partition;
 use super::placement::Placement;
 use super::{Event, Lookup, Timeline};
@@ -41,8 +43,12 @@ pub(super) async fn search(
     memory: &Reservation,
     timeline: &mut Timeline,
 ) -> Vec<String> {
+    let subject = match beginning(&lookup.term) {
+        Some(prefix) => Subject::Beginning(prefix.to_owned()),
+        None => Subject::any(&lookup.term),
+    };
     let scanner = Scanner {
-        filter: Filter::default().about(Subject::any(&lookup.term)),
+        filter: Filter::default().about(subject),
         decoder: Decoder::new(lookup.connectors.iter().map(|(_, config)| Arc::clone(config)).collect(), memory.bytes()),
         field_bytes_max: IN_LIST,
         memory: memory.bytes(),
@@ -52,29 +58,36 @@ pub(super) async fn search(
         listed.iter().map(|topic| Topic { name: topic.name.clone(), ..Topic::default() }).collect();
     let _ = timeout((lookup.search_time / 3).min(TURN_TIME_MAX), list_all(&mut topics, client)).await;
     let (key, limit) = (plain_key(&lookup.term).into_owned(), lookup.limit.min(memory.bytes() / 4 / EVENT_BYTES));
-    let search = Search { scanner, topics, key, is_key: None, limit, kept: 0, omitted: 0, scanned: 0 };
+    let mut type_columns = Vec::from_iter(lookup.connectors.iter().map(|(_, config)| config.router.event_type.clone()));
+    type_columns.push("type".to_owned());
+    let page = Page::new(limit, lookup.resume.clone());
+    let search = Search { scanner, topics, key, is_key: None, type_columns, page, scanned: 0 };
     let failed = || vec!["The search was cancelled.".to_owned()];
     let Some(mut search) = search.run((0..listed.len()).collect(), client, memory).await else { return failed() };
     timeline.scanned = search.scanned;
+    timeline.omitted = search.page.omitted();
+    timeline.resume = search.page.resume();
     timeline.timed_out = search.topics.iter().any(|topic| !topic.is_done());
     let mut gaps: Vec<_> = search.topics.iter().map(Topic::gap).collect();
 
     // A share group's dead letter may have only its record's position, which is known now.
-    let origins: Vec<_> = search.topics.iter().flat_map(|topic| &topic.events).filter_map(Event::position).collect();
+    let origins: Vec<_> = search.page.events().filter_map(Event::position).collect();
     let again: VecDeque<_> =
         (0..listed.len()).filter(|index| search.topics[*index].has_letters && !origins.is_empty()).collect();
     again.iter().for_each(|index| search.topics[*index].partitions = None);
     search.is_key = Some(false);
+    search.page.close();
     search.scanner.filter = Filter::default().about(Subject::letters_of(origins));
     search.scanner.deadline = Instant::now() + lookup.search_time / 2;
     let Some(search) = search.run(again, client, memory).await else { return failed() };
     gaps.iter_mut().zip(&search.topics).for_each(|(gap, topic)| *gap = gap.take().or_else(|| topic.gap()));
 
-    timeline.omitted = search.omitted;
     timeline.timed_out |= search.topics.iter().any(|topic| !topic.is_done());
     timeline.complete_topics = gaps.iter().filter(|gap| gap.is_none()).count();
-    timeline.events = search.topics.into_iter().flat_map(|topic| topic.events).collect();
-    gaps.into_iter().flatten().collect()
+    let lacks_letters =
+        search.page.lacks_letters().then(|| "Some dead letters of share groups are not shown.".to_owned());
+    timeline.events = search.page.into_events();
+    gaps.into_iter().flatten().chain(lacks_letters).collect()
 }
 
 /// Lists offsets concurrently, so that topics share round trips and metadata refreshes. A topic that is left out or fails
@@ -103,9 +116,9 @@ struct Search {
     key: String,
     /// Whether every match has that key, rather than only an id, which can be in any partition; `None` without a match.
     is_key: Option<bool>,
-    limit: usize,
-    kept: usize,
-    omitted: u64,
+    /// The outboxes' columns for an event's type.
+    type_columns: Vec<String>,
+    page: Page,
     scanned: u64,
 }
 
@@ -115,8 +128,6 @@ struct Topic {
     /// `None` until its offsets are listed.
     partitions: Option<Vec<Partition>>,
     placement: Placement,
-    /// In order of time.
-    events: VecDeque<Event>,
     has_letters: bool,
     /// The reason why some records were skipped.
     skipped: Option<String>,
@@ -147,7 +158,7 @@ impl Search {
 
     /// Searches a response. It blocks.
     fn absorb(&mut self, index: usize, response: &[PartitionBatches]) -> Result<(), ApiError> {
-        let used = response_bytes(response, self.scanner.memory) + self.limit * EVENT_BYTES / 2;
+        let used = response_bytes(response, self.scanner.memory) + self.page.limit() * EVENT_BYTES / 2;
         self.scanner.decoder.select(&self.topics[index].name);
         let mut partitions = self.topics[index].partitions.take().unwrap_or_default();
         let outcome = response.iter().try_for_each(|fetched| {
@@ -186,14 +197,8 @@ impl Search {
                 if is_match {
                     partition.has_match = true;
                     self.is_key = Some(self.is_key != Some(false) && preview.has_key(&self.key));
-                    let event = Event::of_record(&topic.name, partition.index, record, &preview);
-                    self.kept += usize::from(topic.add(Event { producer_id, ..event }));
-                }
-                if self.kept > self.limit
-                    && let Some(busiest) = self.topics.iter_mut().max_by_key(|topic| topic.events.len())
-                {
-                    busiest.events.pop_front();
-                    (self.kept, self.omitted) = (self.limit, self.omitted + 1);
+                    let event = Event::of_record(&topic.name, partition.index, record, &preview, &self.type_columns);
+                    self.page.add(Event { producer_id, ..event });
                 }
                 ControlFlow::Continue(())
             })?;
@@ -257,12 +262,6 @@ impl Topic {
             (!log.is_empty()).then(|| Partition::new(end.partition, log))
         };
         Ok(starts.iter().zip(&ends).filter_map(log).collect())
-    }
-
-    /// Returns whether the event is new.
-    fn add(&mut self, event: Event) -> bool {
-        let found = self.events.binary_search_by(|other| other.order().cmp(&event.order()));
-        found.map_err(|position| self.events.insert(position, event)).is_err()
     }
 
     fn is_done(&self) -> bool {

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Args};
 use pillion_cdc::subscription::{
-    Choice, EventType, ExpiredTopic, Plan, Redelivered, Redelivery, TypeCounts, TypeState, event_types,
+    Choice, EventType, ExpiredTopic, LaterEvents, Plan, Redelivered, Redelivery, TypeCounts, TypeState, event_types,
 };
 use serde_json::json;
 
@@ -190,7 +190,7 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
         (total(|counts| counts.discarded), "Discarded earlier, and now included"),
         (
             total(|counts| counts.unknown),
-            "Too old to be remembered or never delivered, so they may have been handled before",
+            "May have been handled before, because pillion does not know their earlier outcome",
         ),
         (total(|counts| counts.waiting), "Still waiting, so they are not added again"),
         (total(|counts| counts.without_handler), "Left out until a running worker has a handler for their type"),
@@ -200,6 +200,7 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
             writeln!(out, "{note}: {}.", counted(count, "event"))?;
         }
     }
+    write_later_events(out, &plan.later_events)?;
     if !plan.revived_types.is_empty() {
         writeln!(
             out,
@@ -211,6 +212,21 @@ fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
         writeln!(out, "These ids were not found among the chosen events: {}.", escaped(&plan.missing_ids.join(", ")))?;
     }
     write_expired(out, &plan.expired)
+}
+
+/// Warns that the chosen events would run after later ones of their keys.
+fn write_later_events(out: &mut impl Write, later: &LaterEvents) -> io::Result<()> {
+    let found = match (later.handled, later.may_be_more) {
+        (0, false) => return Ok(()),
+        (0, true) => "Pillion cannot tell whether later events of the same keys were handled".to_owned(),
+        (count, may_be_more) => format!(
+            "Later events of the same keys were already handled: {}{} ({})",
+            if may_be_more { "at least " } else { "" },
+            counted(count, "event"),
+            escaped(&later.types.join(", "))
+        ),
+    };
+    writeln!(out, "{found}. They do not run again, so the chosen events can overwrite or contradict their results.")
 }
 
 /// Says for each topic that a part of its history is gone.
