@@ -63,8 +63,8 @@ async def tab_to(browser, condition):
     raise AssertionError(f"the keyboard does not reach {condition}")
 
 
-async def check_records_are_paged_in_the_order_of_time(browser, program, pictures):
-    async with Pillion(program) as pillion:
+async def check_records_are_paged_in_the_order_of_time(browser, cluster, pictures):
+    async with cluster() as pillion:
         create(pillion, "orders", 3)
         for partition in range(3):
             produce(pillion, "orders", numbered(range(partition, 400, 3)), partition)
@@ -92,8 +92,8 @@ async def check_records_are_paged_in_the_order_of_time(browser, program, picture
         await sound(browser, pillion.url)
 
 
-async def check_records_of_partitions_that_are_added_while_the_page_is_open(browser, program, pictures):
-    async with Pillion(program) as pillion:
+async def check_records_of_partitions_that_are_added_while_the_page_is_open(browser, cluster, pictures):
+    async with cluster() as pillion:
         create(pillion, "orders", 1)
         produce(pillion, "orders", numbered([0]))
         page = pages(browser, pillion.url, pictures)[0]
@@ -126,8 +126,8 @@ async def check_records_of_an_earlier_search_do_not_stay_after_a_refusal(browser
         browser.errors.clear()
 
 
-async def check_records_in_the_live_tail_are_followed_paused_and_counted(browser, program, pictures):
-    async with Pillion(program) as pillion:
+async def check_records_in_the_live_tail_are_followed_paused_and_counted(browser, cluster, pictures):
+    async with cluster() as pillion:
         for page in pages(browser, pillion.url, pictures):
             topic = page.screen
             create(pillion, topic)
@@ -194,10 +194,10 @@ async def check_records_of_one_mebibyte_are_shown_in_bounded_blocks(browser, pro
             assert value.startswith(await browser.evaluate("document.querySelector('pre').textContent")), name
 
 
-async def check_records_say_what_is_shortened_and_are_downloaded_whole(browser, program, pictures):
+async def check_records_say_what_is_shortened_and_are_downloaded_whole(browser, cluster, pictures):
     lines = "first line\n" + FAMILY * 60 + "\nlast line"
     record = {"key": "k", "value": FAMILY * 1000, "headers": {"note": lines, "short": "one\ntwo"}}
-    async with Pillion(program) as pillion:
+    async with cluster() as pillion:
         produce(pillion, "orders", [record])
         pillion.run("produce", "binary", given="\x01" * 700_000 + "\n")
         for page in pages(browser, pillion.url, pictures):
@@ -229,11 +229,11 @@ async def check_records_say_what_is_shortened_and_are_downloaded_whole(browser, 
         await sound(browser, pillion.url)
 
 
-async def check_records_are_produced_once_and_as_the_form_shows(browser, program, pictures):
+async def check_records_are_produced_once_and_as_the_form_shows(browser, cluster, pictures):
     def produced():
         return json.loads(read(pillion, f"api/messages?topic={page.screen}&from=earliest"))["records"]
 
-    async with Pillion(program, "broker", "--set", "ui.allow.writes=true") as pillion:
+    async with cluster("--set", "ui.allow.writes=true") as pillion:
         for page in pages(browser, pillion.url, pictures):
             create(pillion, page.screen)
             await page.open(f"topic/{page.screen}/messages")
