@@ -81,7 +81,7 @@ mod tests {
     fn a_wanted_record_or_a_full_buffer_ends_the_collection() {
         let name = "Viewed".to_owned();
         let viewed = EventType { name, state: TypeState::Ignored, ..EventType::default() };
-        let types = EventTypes { all: vec![viewed], are_named: true };
+        let types = EventTypes { all: vec![viewed], are_named: true, ..EventTypes::default() };
         let (unwanted, wanted) = (record("Viewed"), record("Placed"));
         let mut deferred = Deferred::default();
 
