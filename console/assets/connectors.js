@@ -7,7 +7,7 @@ import { button, openForm, readOnly } from "./dialog.js";
 import { Table, Tiles, breakable, facts, h, heading, link, nameLink, setChildren, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
-import { pagedList } from "./paging.js";
+import { pagedList, pagedTable } from "./paging.js";
 import { Refusal, fetchJson, refresh } from "./server.js";
 import { scheduledEvents } from "./timers.js";
 
@@ -15,9 +15,9 @@ import { scheduledEvents } from "./timers.js";
 const HEALTH_MAX_AGE_MS = 10_000;
 
 export function connectors() {
-  const table = connectorTable();
+  const table = pagedTable(connectorTable(), "Search connectors", (one) => one.name);
   async function update() {
-    table.update((await fetchJson("api/connectors")).connectors);
+    await table.update((await fetchJson("api/connectors")).connectors);
   }
   return { title: "Connectors", element: h("div", {}, heading("Connectors"), table.element), update, every: 2_000 };
 }

@@ -65,10 +65,11 @@ export function openForm({ title, content, action, isDangerous, submit }) {
   return { form, report };
 }
 
-// Splits lines of the form `name<separator>value` into pairs.
+// Splits lines of the form `name<separator>value` into pairs. A line without the separator is an error.
 export function pairs(text, separator) {
   return text.split("\n").filter((line) => line.trim() !== "").map((line) => {
     const [name, ...rest] = line.split(separator);
+    if (rest.length === 0) throw new Error(`The line “${line.trim()}” must have the form name${separator}value.`);
     return [name.trim(), rest.join(separator).trim()];
   });
 }

@@ -2,6 +2,7 @@
 
 import { Table, facts, h, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several } from "./format.js";
+import { pagedTable } from "./paging.js";
 import { fetchJson } from "./server.js";
 import { settingColumns } from "./settings.js";
 
@@ -22,9 +23,10 @@ export function shareGroup(name) {
     { title: "State", update: (cell, one) => setChildren(cell, [tag(...states[one.state])]) },
     { title: "Attempts", class: "number", text: (one) => count(one.attempts) },
   ], { key: (one) => `${one.topic} ${one.partition} ${offsets(one)}`, label: "Records in flight" });
+  const list = pagedTable(records, "Search topics, offsets and states", (one) => `${one.topic} ${one.first} ${one.last} ${states[one.state][0]}`);
   const configs = new Table(settingColumns, { key: (one) => one.name, label: "Settings", empty: "The settings require the DescribeConfigs permission on the group." });
   const [policy, total] = [h("div", { class: "card spaced" }), h("p", { class: "more" })];
-  const deliveries = h("section", { hidden: true }, policy, h("h2", {}, "Records in flight"), records.element, total);
+  const deliveries = h("section", { hidden: true }, policy, h("h2", {}, "Records in flight"), list.element, total);
   const settings = h("section", { class: "spaced", hidden: true }, h("h2", {}, "Settings"), configs.element);
   let isDenied = false;
 
@@ -39,7 +41,7 @@ export function shareGroup(name) {
       ["Attempts per record", seen.givesUp === false ? "No limit" : value("share.delivery.count.limit")],
       ["Dead-letter topic", topic ? link(topic, "topic", topic, "dead-letters") : `None. A record is dropped when it is rejected${seen.givesUp === false ? "" : " or its last attempt fails"}.`],
     ])]);
-    records.update(seen.records, seen.inFlight == null ? "Only the console of the group's own broker, or of its leader, shows records in flight." : "No record is being processed or waiting for a retry.");
+    await list.update(seen.records, seen.inFlight == null ? "Only the console of the group's own broker, or of its leader, shows records in flight." : "No record is being processed or waiting for a retry.");
     const shown = seen.records.reduce((sum, one) => sum + one.last - one.first + 1, 0);
     total.hidden = !(shown < seen.inFlight);
     setText(total, `Showing the ${count(shown)} of ${several(seen.inFlight, "record")} with the most attempts.`);

@@ -29,7 +29,8 @@ async def postgres(program):
     async with Pillion(program, "dev") as database:
         await database.ready()
         url = await database.find("out", r"^PostgreSQL\s+(\S+)")
-        subprocess.run(["psql", url, "-Xqc", "create database other"], check=True, timeout=PATIENCE)
+        command = ["psql", url, "-Xqc", "create database other"]
+        await asyncio.to_thread(subprocess.run, command, check=True, timeout=PATIENCE)
         yield urllib.parse.urlsplit(url)._replace(path="/other").geturl()
 
 

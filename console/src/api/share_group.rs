@@ -8,13 +8,16 @@ use pillion_client::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::Api;
 use super::error::ApiError;
 use super::rows::{Rows, respond};
-use super::{Api, Page};
 use crate::memory::Reservation;
 
 /// A stored group id has a 16-bit length.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
+/// The most ranges of records in flight, which the page searches and pages, and the usual size of one as JSON.
+const RANGES_MAX: usize = 5_000;
+const RANGE_BYTES: usize = 128;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -42,7 +45,8 @@ pub(super) async fn describe(
     };
     let broker = api.watched.broker().filter(|_| !api.watched.is_follower());
     let gives_up = broker.as_ref().and_then(|broker| broker.share_group_gives_up(&name));
-    let (ranges, total) = memory.run_blocking(move || Some(broker?.in_flight(&name, Page::LIMIT))).await?.unzip();
+    let limit = (memory.bytes() / 8 / RANGE_BYTES).min(RANGES_MAX);
+    let (ranges, total) = memory.run_blocking(move || Some(broker?.in_flight(&name, limit))).await?.unzip();
     let records = ranges.iter().flatten().map(|range| {
         json!({
             "topic": *range.topic,
