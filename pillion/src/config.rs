@@ -36,7 +36,6 @@ mod values;
 
 pub(crate) use address::{KAFKA_PORT, bootstrap_servers, with_port};
 pub(crate) use connectors::{Connector, NO_DATABASE, is_address};
-pub(crate) use pillion_settings::duration::{in_unit_of, parse_duration};
 pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
@@ -47,6 +46,7 @@ pub(crate) use keys::{
 };
 pub(crate) use layers::variables::{use_variables, value_of as variable};
 pub(crate) use layers::{Layers, Origin};
+pub(crate) use pillion_settings::duration::{in_unit_of, parse_duration};
 pub(crate) use problem::ConfigurationError;
 pub(crate) use process::Process;
 pub(crate) use properties::read_properties;

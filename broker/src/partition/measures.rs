@@ -20,7 +20,8 @@ impl Partition {
     /// the log's start do not count.
     pub(crate) fn lag(&self, offset: i64) -> u64 {
         let state = self.state.lock();
-        let offsets = self.measured_end(&state).saturating_sub(offset.max(state.log.log_start_offset())).max(0).unsigned_abs();
+        let offsets =
+            self.measured_end(&state).saturating_sub(offset.max(state.log.log_start_offset())).max(0).unsigned_abs();
         if state.log.has_records_from(offset) { offsets } else { 0 }
     }
 

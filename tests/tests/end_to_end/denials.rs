@@ -97,7 +97,12 @@ async fn check_console(postgres: &Server, broker: &Running, console: &str) -> Re
         assert_eq!([get("denied", path).await?.status, get("operator", path).await?.status], [403, 200]);
     }
     assert_eq!(get("denied", "broker").await?.body["warningsHidden"], true);
+    check_changes(console).await
+}
 
+async fn check_changes(console: &str) -> Result<()> {
+    let get = async |user, path| ask(console, user, path, None).await;
+    let post = async |user, path, body| ask(console, user, path, Some(body)).await;
     assert_eq!(post("denied", "subscription/retry", json!({ "name": "pay" })).await?.status, 403);
     let event = |seq: i64| json!({ "name": "pay", "seq": seq });
     assert_eq!(post("denied", "subscription/discard", event(1)).await?.status, 403);
