@@ -1,5 +1,7 @@
 """A subscription's page and the scheduled events say what is true, and reach every event."""
 
+import json
+
 from checks import sound
 from chromium import until
 from page import pages
@@ -114,6 +116,8 @@ async def check_an_unreachable_database_is_reported_under_dev(browser, program, 
             await page.shows("not currently accepting connections", ".notice.bad")
             await page.shows("its events are not counted or listed", "#timers")
             assert (await page.texts("#timers .tile b"))[0] == "–"
+        status = json.loads(project.paste("pillion status --json"))
+        assert status["subscriptions"][1]["state"] == "waiting" and status["connectors"][1]["lagSeconds"] is None
         project.sql("orders", "alter database payments allow_connections true")
         await until("the delivery", lambda: project.api("subscription", name="payments")["state"] == "delivering")
         await page.shows("42", TIMERS)

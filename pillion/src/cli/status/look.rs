@@ -110,6 +110,8 @@ impl Look {
     /// The age of a connector's oldest unpublished change. PostgreSQL's figure stands still while nothing is confirmed.
     pub(super) fn lag(&self, connector: &Connector) -> Option<Duration> {
         let working = self.in_console(&connector.name, &connector.config).filter(|it| it.state != "standby");
+        // Without its database, a connector cannot know that nothing is waiting.
+        let working = working.filter(|it| it.state != "waiting_for_postgres" || it.lag_ms > Some(0));
         let of_slot = || connector.health.as_ref().ok()?.slot.as_ref()?.lag;
         working.and_then(|it| it.lag_ms).map(Duration::from_millis).or_else(of_slot)
     }
