@@ -90,10 +90,10 @@ export function facts(pairs) {
 }
 
 // Columns: { title, hint, text(row), node(row), class }. A node is made with its row; a text is set whenever it changes.
-// With `details(row)`, a click on a row shows that element under it. With `hasLiveDetails`, it follows the row's changes.
+// With `details(row)`, a click on a row shows that element under it. It follows the row's changes.
 export class Table {
-  constructor(columns, { key, empty, label, details, hasLiveDetails }) {
-    Object.assign(this, { columns, key, details, hasLiveDetails, rows: new Map(), highlightsNewRows: false });
+  constructor(columns, { key, empty, label, details }) {
+    Object.assign(this, { columns, key, details, rows: new Map(), highlightsNewRows: false });
     this.body = h("tbody");
     const head = h("tr", {}, details && h("th", { class: "toggle", "aria-label": "Details" }), columns.map((column) => h("th", { class: column.class, scope: "col", title: column.hint }, column.title)));
     this.frame = h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label }, h("table", {}, h("thead", {}, head), this.body));
@@ -113,7 +113,6 @@ export class Table {
       if (known.details && JSON.stringify(row) !== JSON.stringify(known.row)) this.updateDetails(known.details.firstChild, row);
       known.row = row;
       kept.set(key, known);
-      if (this.hasLiveDetails && known.details) setChildren(known.details.firstChild, this.details(row).filter(Boolean));
       known.cells.forEach((cell, index) => {
         const { text, update } = this.columns[index];
         if (text) setText(cell, text(row) ?? "–");

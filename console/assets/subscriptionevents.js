@@ -110,7 +110,7 @@ function pendingTable(forms) {
     { title: "Topic", class: "optional", text: (event) => event.topic },
     { title: "State", class: "nowrap", update: (cell, event) => setChildren(cell, [pendingState(event)]) },
     { title: "Age", class: "number optional", text: (event) => age(event.ageMs) },
-  ], { key: (event) => event.seq, label: "Pending events", details, hasLiveDetails: true });
+  ], { key: (event) => event.seq, label: "Pending events", details });
 }
 
 function discardedTable(forms) {

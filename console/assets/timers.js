@@ -29,7 +29,7 @@ function timerTable() {
     { title: "Type", update: (cell, timer) => setChildren(cell, [typeName(timer)]) },
     { title: "Topic", class: "optional", text: (timer) => timer.topic },
     { title: "Due", class: "words", update: (cell, timer) => setChildren(cell, [due(timer)]) },
-  ], { key: (timer) => `${timer.table} ${timer.seq}`, label: "Scheduled events", details, hasLiveDetails: true });
+  ], { key: (timer) => `${timer.table} ${timer.seq}`, label: "Scheduled events", details });
 }
 
 function recurringTable() {
@@ -43,7 +43,7 @@ function recurringTable() {
     { title: "Type", node: typeName },
     { title: "Cron", class: "optional", text: (event) => `${event.cron} (${event.timeZone})` },
     { title: "Next run", hint: "In your time zone", class: "words", update: (cell, event) => setChildren(cell, nextRun(event)) },
-  ], { key: (event) => event.name, label: "Recurring events", details: recurringDetails, hasLiveDetails: true });
+  ], { key: (event) => event.name, label: "Recurring events", details: recurringDetails });
 }
 
 export function scheduledEvents(name, { user }) {

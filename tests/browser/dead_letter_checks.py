@@ -76,7 +76,10 @@ async def check_a_dead_letters_form_shows_what_it_sends_and_the_later_events(bro
             key = page.screen
             sql(f"{INSERT} values (gen_random_uuid(), 'no topic', '{key}', 'Placed', '1')")
             sql(f"{INSERT} values (gen_random_uuid(), 'order', '{key}', 'Cancelled', '0')")
-            await until("the later event", lambda key=key: sql(f"select count(*) from received_events where key = '{key}'") == "1")
+            await until(
+                "the later event",
+                lambda key=key: sql(f"select count(*) from received_events where key = '{key}'") == "1",
+            )
             placed = f"aggregateid = '{key}' and type = 'Placed'"
             sql(f"update outbox set aggregatetype = 'order', payload = '999' where {placed}")
             await page.open("")
@@ -97,7 +100,9 @@ async def check_a_dead_letters_form_shows_what_it_sends_and_the_later_events(bro
             assert await value_of(browser, "payload") == "5"
             await page.click("Replay now")
             await page.shows("The event was published", "dialog .good")
-            received = f"select string_agg(payload::text, ',') from received_events where key = '{key}' and type = 'Placed'"
+            received = (
+                f"select string_agg(payload::text, ',') from received_events where key = '{key}' and type = 'Placed'"
+            )
             assert await until("the delivery", lambda query=received: sql(query)) == "5"
 
 
@@ -142,7 +147,9 @@ async def check_dead_letters_are_searched_and_paged_and_say_when_they_are_stale(
             await page.click("Resolve them in the connector's list of dead letters", ".problem a")
             await page.shows("1 to 20 of 45", ".letters")
             assert (await page.texts(f"{LETTERS} .letter-key a"))[0] == "customer-order-1"
-            assert await browser.evaluate("document.querySelector('.letters .letter-key a').getClientRects().length") == 1
+            assert (
+                await browser.evaluate("document.querySelector('.letters .letter-key a').getClientRects().length") == 1
+            )
             await page.fits("letters-many")
             for shown in ["21 to 40 of 45", "41 to 45 of 45"]:
                 await page.click("Next", ".letters button")

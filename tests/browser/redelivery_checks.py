@@ -20,7 +20,9 @@ async def send(sql, key, *types):
     for name in types:
         sql(f"""insert into outbox (id, aggregatetype, aggregateid, type, payload)
                 values (gen_random_uuid(), 'order', '{key}', '{name}', '{{"note": "{HOSTILE}"}}')""")
-    await until("the delivery", lambda: sql(f"select count(*) from received_events where key = '{key}'") == str(len(types)))
+    await until(
+        "the delivery", lambda: sql(f"select count(*) from received_events where key = '{key}'") == str(len(types))
+    )
 
 
 def handle(sql):
@@ -83,7 +85,9 @@ async def check_redelivery_warns_of_later_events_and_acts_once_after_a_lost_resp
             assert handle(sql) == "OrderCancelled"
             await page.open(f"timeline/{page.screen}")
             await page.shows("discarded", VERDICTS)
-            await browser.evaluate("{ const first = document.querySelector('.story button'); first.click(); first.click(); }")
+            await browser.evaluate(
+                "{ const first = document.querySelector('.story button'); first.click(); first.click(); }"
+            )
             await page.shows("1 later event of this key (OrderCancelled)", "dialog .notice")
             await page.has(1, "main dialog")
             await page.fits("redeliver-later-events")
