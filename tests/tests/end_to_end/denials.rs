@@ -54,7 +54,6 @@ async fn check_console(postgres: &Server, broker: &Running, console: &str) -> Re
         cli(broker, "admin", line).succeed().await?;
     }
     let get = async |user, path| ask(console, user, path, None).await;
-    let post = async |user, path, body| ask(console, user, path, Some(body)).await;
     let shown = async |path, text| {
         wait_for(text, || async { Ok(get("admin", path).await?.text.contains(text).then_some(())) }).await
     };
