@@ -2,7 +2,8 @@
 //!
 //! Matches leave a lane in the order of their offsets, so one offset says which of them have been listed. A match's
 //! *time* is the highest timestamp that was read up to it, as in Kafka's time index. A record with an old timestamp
-//! therefore stays beside its neighbours, and does not hold back the rest of its partition.
+//! therefore stays beside its neighbours, and does not hold back the rest of its partition. So does one with a timestamp
+//! in the future, because a timestamp counts only as far as the next record confirms it.
 //!
 //! A log can only be read forwards. Newest first, a lane reads a window at the end of its unread offsets, and queues
 //! the window's matches in reverse. The windows grow while they are cheap.
@@ -43,6 +44,8 @@ pub(super) struct Lane {
     unread: Range<i64>,
     /// The time of the next unread record, as far as it is known.
     unread_time: Option<i64>,
+    /// Oldest first, the timestamp of the last record that was read, which no later one has confirmed yet.
+    unconfirmed: Option<i64>,
     /// The matches that come before all unread offsets, with the next one in front.
     queue: VecDeque<Entry>,
     window: Option<Window>,
@@ -60,6 +63,7 @@ struct Window {
     start: i64,
     position: i64,
     time: Option<i64>,
+    unconfirmed: Option<i64>,
     time_before_start: Option<i64>,
     matches: VecDeque<Entry>,
     has_overflowed: bool,
@@ -69,8 +73,17 @@ struct Window {
 impl Lane {
     /// `time` is that of the first record in the direction, if it is known.
     pub(super) fn new(partition: i32, direction: Direction, unread: Range<i64>, time: Option<i64>) -> Self {
-        let queue = VecDeque::new();
-        Self { partition, direction, unread, unread_time: time, queue, window: None, span: None, has_progressed: false }
+        Self {
+            partition,
+            direction,
+            unread,
+            unread_time: time,
+            unconfirmed: None,
+            queue: VecDeque::new(),
+            window: None,
+            span: None,
+            has_progressed: false,
+        }
     }
 
     pub(super) fn partition(&self) -> i32 {
@@ -141,13 +154,18 @@ impl Lane {
         match &mut self.window {
             Some(window) => window.add(self.partition, sighting, capacity),
             None => {
-                self.unread_time = self.unread_time.max(Some(sighting.timestamp));
-                self.queue.extend(Entry::of(self.partition, sighting, self.unread_time));
+                let time = confirm(&mut self.unread_time, self.unconfirmed.take(), self.queue.back_mut(), sighting);
+                // A full lane reads one more record, only for its timestamp.
+                if self.queue.len() >= capacity {
+                    return ControlFlow::Break(());
+                }
+                self.unconfirmed = Some(sighting.timestamp);
+                self.queue.extend(Entry::of(self.partition, sighting, time));
             }
         }
         self.reach(sighting.offsets.end);
         let continues = match self.direction {
-            Direction::OldestFirst => self.queue.len() < capacity && !self.unread.is_empty(),
+            Direction::OldestFirst => !self.unread.is_empty(),
             Direction::NewestFirst => self.window.is_some(),
         };
         if continues { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -193,6 +211,7 @@ impl Window {
             start,
             position: lead_in,
             time: None,
+            unconfirmed: None,
             time_before_start: None,
             matches: VecDeque::new(),
             has_overflowed: false,
@@ -202,11 +221,12 @@ impl Window {
 
     fn add(&mut self, partition: i32, sighting: &Sighting, capacity: usize) {
         self.effort.add(sighting);
-        self.time = self.time.max(Some(sighting.timestamp));
+        let previous = self.unconfirmed.replace(sighting.timestamp);
+        let time = confirm(&mut self.time, previous, self.matches.front_mut(), sighting);
         if sighting.offsets.start < self.start || self.time_before_start.is_none() {
-            self.time_before_start = self.time;
+            self.time_before_start = Some(time);
         }
-        let Some(mut entry) = Entry::of(partition, sighting, self.time) else { return };
+        let Some(mut entry) = Entry::of(partition, sighting, time) else { return };
         entry.offsets.start = entry.offsets.start.max(self.start);
         if entry.offsets.is_empty() {
             return;
@@ -222,14 +242,25 @@ impl Window {
     }
 }
 
+/// Advances `confirmed` to the `previous` record's timestamp, but not beyond that of the `next` record, whose time it
+/// returns. The latest match, which may be the previous record, is then no later than that.
+fn confirm(confirmed: &mut Option<i64>, previous: Option<i64>, latest: Option<&mut Entry>, next: &Sighting) -> i64 {
+    *confirmed = (*confirmed).max(previous.map(|timestamp| timestamp.min(next.timestamp)));
+    let time = confirmed.map_or(next.timestamp, |time| time.max(next.timestamp));
+    if let Some(entry) = latest {
+        entry.time = entry.time.min(time);
+    }
+    time
+}
+
 impl Entry {
     /// `None` for a record that does not match.
-    fn of(partition: i32, sighting: &Sighting, time: Option<i64>) -> Option<Self> {
+    fn of(partition: i32, sighting: &Sighting, time: i64) -> Option<Self> {
         (sighting.kind != Kind::Mismatch).then(|| Self {
             partition,
             offsets: sighting.offsets.clone(),
             is_too_large: sighting.kind == Kind::TooLarge,
-            time: time.unwrap_or(sighting.timestamp),
+            time,
         })
     }
 }

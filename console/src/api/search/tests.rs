@@ -147,6 +147,23 @@ fn an_old_timestamp_does_not_hold_back_its_partition() {
 }
 
 #[test]
+fn a_timestamp_in_the_future_does_not_move_the_rest_of_its_partition() {
+    for outlier in [0, 30, 147, 150, 870] {
+        let topic = Topic::round_robin(3, (0..900).map(|number| if number == outlier { 9_000 } else { number }));
+        for (direction, limit) in
+            [(Direction::OldestFirst, 1), (Direction::OldestFirst, 50), (Direction::NewestFirst, 50)]
+        {
+            let mut listed = topic.timestamps(&topic.search(direction, limit, limit));
+            listed.retain(|timestamp| *timestamp != 9_000);
+            if direction == Direction::NewestFirst {
+                listed.reverse();
+            }
+            assert!(listed.len() == 899 && listed.is_sorted(), "{outlier} {direction:?} {limit}: {listed:?}");
+        }
+    }
+}
+
+#[test]
 fn large_records_and_gaps_between_offsets_are_paged_to_the_end() {
     Topic::round_robin(200, 0..600).change(|record| record.bytes = 1 << 20).assert_complete(200, 200);
     let small_after_large = Topic::round_robin(2, 0..5_000).change(|record| {
