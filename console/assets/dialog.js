@@ -2,7 +2,7 @@
 
 import { sentence, withCode } from "./command.js";
 import { h, setChildren, setText } from "./dom.js";
-import { change, refresh } from "./server.js";
+import { changeSender, refresh } from "./server.js";
 
 export const field = (label, input) => h("label", {}, label, input);
 
@@ -20,6 +20,7 @@ export function openForm({ title, content, action, isDangerous, submit }) {
   const cancel = button("Cancel", () => dialog.close());
   const form = h("form", { class: "fields" }, content, status, h("div", { class: "actions" }, cancel, confirm));
   const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() }, h("h2", {}, title), form);
+  const sendChange = changeSender();
   let isSending = false;
 
   function report(text, kind) {
@@ -40,7 +41,7 @@ export function openForm({ title, content, action, isDangerous, submit }) {
     setSending(true);
     report("Sending…", "soft");
     try {
-      const message = await submit(change);
+      const message = await submit(sendChange);
       setSending(false);
       if (!message) return dialog.close();
       report(message, "good");

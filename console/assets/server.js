@@ -3,8 +3,7 @@
 // The server gives up after 30 seconds, and its message is more useful than the browser's.
 const TIMEOUT_MS = 35_000;
 const PROBE_TIMEOUT_MS = 5_000;
-const UNANSWERED_CHANGES_MAX = 20;
-const UNKNOWN_RESULT = "pillion did not respond, so the change may or may not have been made. Send it again to see its result; it takes effect only once.";
+const UNKNOWN_RESULT = "pillion did not respond, so the change may or may not have been made. Submit this form again to see the result. The change then takes effect only once.";
 
 // Makes the view update at once.
 export const refresh = () => dispatchEvent(new Event("pillion:refresh"));
@@ -28,8 +27,6 @@ export class Unreachable extends Error {}
 
 // The server's process and its number of changes, as of the latest response.
 let epoch = "";
-// The changes whose result is unknown, by their path and body.
-const unansweredChanges = new Map();
 
 export async function fetchJson(path, parameters = {}, signal = null) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value !== "" && value != null));
@@ -41,21 +38,25 @@ export async function post(path, body) {
   return result(await request(path, { body: JSON.stringify(body) }));
 }
 
-// Sends a change. Until its result is known, an equal change is a repetition, which the server does not run again.
-export async function change(path, body) {
-  const text = JSON.stringify(body);
-  const identity = `${path} ${text}`;
-  const earlier = unansweredChanges.get(identity);
-  const sent = earlier ?? { key: crypto.getRandomValues(new Uint32Array(4)).join("-"), epoch };
-  unansweredChanges.set(identity, sent);
-  if (unansweredChanges.size > UNANSWERED_CHANGES_MAX) unansweredChanges.delete(unansweredChanges.keys().next().value);
-  const headers = { "idempotency-key": sent.key, ...(earlier && { "x-pillion-first-sent": earlier.epoch }) };
-  const response = await request(path, { body: text, headers }).catch(() => {
-    throw new Unreachable(UNKNOWN_RESULT);
-  });
-  // A refusal without the key did not come from the change itself, so it says nothing about an earlier attempt.
-  if (response.headers.has("idempotency-key") || !earlier) unansweredChanges.delete(identity);
-  return result(response);
+// Returns the function with which one form sends its changes. Until the result of a change is known, an equal one from
+// that form is a repetition, which the server does not run again. An equal change from a later form is a new one.
+export function changeSender() {
+  // The changes whose result is unknown, by their path and body.
+  const unanswered = new Map();
+  return async (path, body) => {
+    const text = JSON.stringify(body);
+    const identity = `${path} ${text}`;
+    const earlier = unanswered.get(identity);
+    const sent = earlier ?? { key: crypto.getRandomValues(new Uint32Array(4)).join("-"), epoch };
+    unanswered.set(identity, sent);
+    const headers = { "idempotency-key": sent.key, ...(earlier && { "x-pillion-first-sent": earlier.epoch }) };
+    const response = await request(path, { body: text, headers }).catch(() => {
+      throw new Unreachable(UNKNOWN_RESULT);
+    });
+    // A refusal without the key did not come from the change itself, so it says nothing about an earlier attempt.
+    if (response.headers.has("idempotency-key") || !earlier) unanswered.delete(identity);
+    return result(response);
+  };
 }
 
 // Reads /readyz, which responds at once unless the process is stuck. `process` changes with each start.

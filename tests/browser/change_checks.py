@@ -23,14 +23,19 @@ async def check_a_change_whose_response_is_lost_takes_effect_once(browser, clust
         page = Page(browser, pillion.url, "desktop", pictures)
         await page.open("topic/orders/partitions")
         await browser.lose_response("/api/messages")
-        # The user closes the form after the failure, and then types the same record again.
+        await page.click("Produce record")
+        await page.fill("dialog textarea", "only once")
         for result in ["may or may not have been made", "offset 0"]:
-            await page.click("Produce record")
-            await page.fill("dialog textarea", "only once")
             await page.click("Produce", "dialog button")
             await page.shows(result, "dialog")
-            await page.click("Close", "dialog button")
         assert pillion.run("consume", "orders", "--from", "start", "--exit-at-end").splitlines() == ["only once"]
+        # An equal change from a later form is a new one, although an earlier form never got its response.
+        await browser.lose_response("/api/messages")
+        for result in ["may or may not have been made", "offset 2"]:
+            await page.click("Close", "dialog button")
+            await page.click("Produce record")
+            await page.click("Produce", "dialog button")
+            await page.shows(result, "dialog")
         browser.expect("ERR_CONNECTION_RESET")
 
 
