@@ -27,6 +27,9 @@ use crate::memory::Reservation;
 use crate::viewer::Role;
 use crate::watched::WatchedConnector;
 
+/// A letter stays open until its replay has committed, so the changes of this process take turns.
+static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// One letter, as the user has seen it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -165,11 +168,13 @@ pub(super) async fn replay(
     seen.check_replayable(&api)?;
     let (scope, record) = seen.find(&api, &memory).await?;
     scope.authorize(&api, &record, &seen.correction).await?;
+    let turn = TURN.lock().await;
     let mut resolver = seen.resolver(&scope, &record, &memory).await?;
     let outcome = match &scope.connector {
         Some(connector) => resolver.replay_row(&connector.config, &record, &seen.correction).await?,
         None => resolver.replay_record(&record, &seen.correction).await?,
     };
+    drop(turn);
     if outcome == Outcome::AlreadyReplayed {
         return Err(already(LetterState::Replayed));
     }
@@ -191,6 +196,7 @@ pub(super) async fn dismiss(
 ) -> Result<Json<Value>, ApiError> {
     let (scope, record) = seen.find(&api, &memory).await?;
     scope.authorize(&api, &record, &Correction::default()).await?;
+    let _turn = TURN.lock().await;
     let mut resolver = seen.resolver(&scope, &record, &memory).await?;
     match resolver.state(&record) {
         LetterState::Open => resolver.dismiss(&[Letter(&record).id()]).await?,
