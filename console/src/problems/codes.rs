@@ -141,7 +141,7 @@ codes! {
         "A topic that a subscription names has not existed for three minutes.",
         "Correct its name in `topics`, or run `pillion topic create TOPIC` if it has had no event yet.";
     TOPICS_UNMATCHED = "topics-unmatched", Critical, "its pattern selects no topic",
-        "A subscription's `topics.pattern` selects no topic, although connectors have published outbox events. It is critical once it has been listed for `ui.stuck.time.ms`.",
+        "A subscription's `topics.pattern` selects no topic, although connectors have published events. It is critical once it has been listed for `ui.stuck.time.ms`.",
         "Correct `topics.pattern`, which must match a topic's whole name, and check the subscription's ACLs. If its topics have had no event yet, list them in `declared.topics`.";
     EVENTS_FAILING = "events-failing", Critical, "handlers fail",
         "A subscription's handler has failed for an event. It is critical once the event has waited for `ui.stuck.time.ms`.",

@@ -37,6 +37,7 @@ pub use letters::of_connectors_letters;
 pub use losses::of_loss;
 pub(crate) use problem::age;
 pub use problem::{Problem, Severity, Subject};
+pub use subscriptions::is_for_outbox_events;
 
 use crate::viewer::{Role, Viewer};
 use crate::watched::Watched;

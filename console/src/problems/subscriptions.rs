@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use pillion_broker::DeletedTopic;
-use pillion_cdc::subscription::{Deletion, Queue, QueuedEvent, SubscriptionSnapshot, SubscriptionState, UndoneEvents};
+use pillion_cdc::subscription::{
+    Deletion, Queue, QueuedEvent, SubscriptionConfig, SubscriptionSnapshot, SubscriptionState, UndoneEvents,
+};
 
 use super::{Problem, STALL_TIME, Subject, codes};
 use crate::viewer::Role;
@@ -82,7 +84,8 @@ pub(super) fn check(
         problems.extend(table_full(&subject, queue, &seen, watched.permits(Role::Administrator)));
     }
     if seen.state == SubscriptionState::Delivering && config.pattern.is_some() && status.selects_no_topic() {
-        problems.extend(unmatched(&subject, &outbox_topics(watched), config.topic_filter(), watched.stuck_time()));
+        let published = published_topics(watched, config);
+        problems.extend(unmatched(&subject, &published, config.topic_filter(), watched.stuck_time()));
     }
     problems
 }
@@ -96,11 +99,20 @@ fn table_full(subject: &Subject, queue: &Queue, seen: &SubscriptionSnapshot, sho
     Some(codes::TABLE_FULL.of(subject, format!("it has {} events{share}{keys}", queue.pending)).after(FULL_TIME, 0))
 }
 
-/// Captured tables do not count, because a subscription to events is right to select none of their topics.
-fn outbox_topics(watched: &Watched) -> Vec<String> {
+/// Whether a subscription's pattern is one for outbox events, which is right to select no captured table's topic.
+#[must_use]
+pub fn is_for_outbox_events(config: &SubscriptionConfig) -> bool {
+    config
+        .pattern
+        .as_ref()
+        .is_some_and(|pattern| pattern.trim_start_matches(['^', '(', '?', ':']).starts_with("outbox"))
+}
+
+/// The topics that connectors have published to, and that this subscription may be meant to read.
+fn published_topics(watched: &Watched, config: &SubscriptionConfig) -> Vec<String> {
     let mut topics = Vec::new();
-    let outboxes = watched.connectors().into_iter().filter(|connector| !connector.config.capture.is_enabled());
-    for WatchedConnector { handle: connector, .. } in outboxes {
+    let is_relevant = |one: &WatchedConnector| !(one.config.capture.is_enabled() && is_for_outbox_events(config));
+    for WatchedConnector { handle: connector, .. } in watched.connectors().into_iter().filter(is_relevant) {
         let has_events = |topic: &String| *topic != connector.dead_letter_topic && !topic.starts_with("__");
         topics.extend(connector.status.destinations().into_iter().filter(has_events));
     }

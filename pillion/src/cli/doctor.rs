@@ -11,6 +11,7 @@ use pillion_cdc::schedule::inspect_schedule;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{PostgresUrl, ReplicaSetTable, TableName, preflight};
 use pillion_console::TraceAdvice;
+use pillion_console::problems::is_for_outbox_events;
 use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_connectors_letters};
 use serde_json::{Value, json};
 
@@ -95,7 +96,7 @@ impl Arguments {
         for config in subscriptions {
             let name = config.name.clone();
             // Without an outbox, a pattern for events is right to select no topic.
-            let expects_no_topic = only_captures_tables && config.topics.is_empty();
+            let expects_no_topic = only_captures_tables && config.topics.is_empty() && is_for_outbox_events(&config);
             let mut lines = of_subscription(config, &running, &report).await;
             lines.retain(|line| !(expects_no_topic && line.check == "topics"));
             if !self.json {

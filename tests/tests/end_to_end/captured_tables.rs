@@ -245,5 +245,17 @@ async fn a_project_that_only_captures_tables_has_no_false_alarm_and_its_advice_w
         Ok((pillion.get("/api/overview").await?.body["problems"] == json!([])).then_some(()))
     })
     .await?;
+
+    // A mistyped pattern for the captured tables is still reported.
+    pillion.terminate().await?;
+    file("", "string")?;
+    let path = folder.path().join("pillion.toml");
+    std::fs::write(&path, std::fs::read_to_string(&path)?.replace(r"outbox\.event\.", r"pillion\.prices"))?;
+    let mut pillion = Pillion::server("run").current_dir(&folder).data(&data).start().await?;
+    client.batch_execute("INSERT INTO prices VALUES (3, 3)").await?;
+    wait_for("the alarm", || async {
+        Ok(pillion.get("/api/overview").await?.text.contains("topics-unmatched").then_some(()))
+    })
+    .await?;
     pillion.terminate().await
 }
