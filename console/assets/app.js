@@ -148,7 +148,7 @@ function showNavigation(seen) {
     overview: isMonitor, broker: isMonitor, connectors: seen.connectors.length > 0, subscriptions: seen.subscriptions.length > 0,
     traces: seen.hasTraces || seen.hasTraceAdvice, sagas: seen.hasSagas, access: seen.hasUsers, replicas: seen.hasReplicaSet,
   };
-  for (const [name, isListed] of Object.entries(listed)) document.querySelector(`nav a[data-view=${name}]`).hidden = !isListed;
+  for (const [name, isShown] of Object.entries(listed)) document.querySelector(`nav a[data-view=${name}]`).hidden = !isShown;
 }
 
 // Reads what the user may do, and shows the view again if that has changed.
@@ -166,7 +166,8 @@ async function describe(state) {
 
 function showReadiness({ isReady, isCritical, reasons }) {
   ready.dataset.state = !isReady ? "no" : isCritical ? "critical" : "yes";
-  setText(ready, !isReady ? `Not ready: ${reasons[0]?.part ?? "unknown"}` : isCritical ? "Critical problem" : "Ready");
+  const parts = `${reasons[0]?.part ?? "unknown"}${reasons.length > 1 ? ` and ${reasons.length - 1} more` : ""}`;
+  setText(ready, !isReady ? `Not ready: ${parts}` : isCritical ? "Critical problem" : "Ready");
   ready.title = reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
 }
 
@@ -188,7 +189,18 @@ async function watchServer() {
   setTimeout(watchServer, PROBE_INTERVAL_MS);
 }
 
-const places = { o: "#/", t: "#/topics", g: "#/groups", c: "#/connectors", r: "#/traces", s: "#/sagas", b: "#/broker" };
+const places = { o: "#/", t: "#/topics", g: "#/groups", c: "#/connectors", u: "#/subscriptions", r: "#/traces", s: "#/sagas", b: "#/broker" };
+
+const isListed = (place) => !document.querySelector(`nav a[href="${place}"]`).hidden;
+
+function showShortcuts() {
+  for (const term of keys.querySelectorAll("dt")) {
+    const place = places[term.textContent];
+    term.hidden = Boolean(place) && !isListed(place);
+    term.nextElementSibling.hidden = term.hidden;
+  }
+  keys.showModal();
+}
 
 function press(event) {
   const isTyping = event.target.closest?.("input, textarea, select, dialog[open]");
@@ -204,8 +216,8 @@ function press(event) {
     lookup.term.focus();
     lookup.term.select();
   } else if (event.key === "?") {
-    keys.showModal();
-  } else if (places[event.key] && !document.querySelector(`nav a[href="${places[event.key]}"]`).hidden) {
+    showShortcuts();
+  } else if (places[event.key] && isListed(places[event.key])) {
     location.hash = places[event.key];
   }
 }
@@ -226,7 +238,8 @@ document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();
   main.focus();
 });
-document.getElementById("help").addEventListener("click", () => keys.showModal());
+document.getElementById("help").addEventListener("click", showShortcuts);
+setText(document.getElementById("zone"), `Times are in your time zone, ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
 
 // The trace receiver redirects /traces/ID#SPAN to ?trace=ID#SPAN.
 const redirected = new URLSearchParams(location.search).get("trace");

@@ -53,7 +53,7 @@ export function broker() {
     tiles.set("Sync p99", duration(quantile(own.syncs.buckets, 0.99)), "since startup");
     tiles.set("Unsynced", bytes(own.unsyncedBytes));
     tiles.set("Transactions", count(own.openTransactions), "open");
-    tiles.set("Log size", bytes(own.logBytes), `${count(own.partitions)} partitions`);
+    tiles.set("Log size", bytes(own.logBytes), `${count(own.partitions)} partitions, including internal ones`);
     if (own.disk) tiles.set("Disk free", bytes(own.disk.freeBytes), `minimum ${bytes(own.disk.freeBytesMin)}`);
   }
   return { title: "Broker", element, update, every: 5_000 };

@@ -19,9 +19,16 @@ export function openForm({ title, content, action, isDangerous, submit }) {
   const confirm = h("button", { class: isDangerous ? "main danger" : "main" }, action);
   const cancel = button("Cancel", () => dialog.close());
   const form = h("form", { class: "fields" }, content, status, h("div", { class: "actions" }, cancel, confirm));
-  const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() }, h("h2", {}, title), form);
+  const dialog = h("dialog", { "aria-label": title, onclose: closed }, h("h2", {}, title), form);
   const sendChange = changeSender();
+  const openerParents = [document.activeElement.closest(".scroll"), document.querySelector("main")].filter(Boolean);
   let isSending = false;
+
+  // The change may have removed the button that opened the form, so the keyboard continues in its list.
+  function closed() {
+    dialog.remove();
+    if (document.activeElement === document.body) openerParents.find((one) => one.isConnected && one.checkVisibility())?.focus({ preventScroll: true });
+  }
 
   function report(text, kind) {
     setChildren(status, withCode(sentence(text)));
@@ -63,6 +70,7 @@ export function openForm({ title, content, action, isDangerous, submit }) {
   form.addEventListener("input", () => { confirm.disabled = isSending; });
   document.querySelector("main").append(dialog);
   dialog.showModal();
+  if (!form.querySelector("input, textarea, select")) cancel.focus({ preventScroll: true });
   return { form, report };
 }
 

@@ -54,8 +54,12 @@ export const href = (...path) => "#/" + path.map(encodeURIComponent).join("/");
 
 export const link = (text, ...path) => h("a", { href: href(...path) }, text);
 
-// A name whose lines break after its separators rather than within a word.
-export const breakable = (name) => h("span", { class: /[^._:,/ -]{16}/.test(name) ? null : "words" }, name.split(/(?<=[._:,/])/).flatMap((part) => [part, h("wbr")]));
+// A name whose lines break after its separators or before a capital letter rather than within a word.
+export function breakable(name) {
+  const parts = name.split(/(?<=[._:,/])|(?<=\p{Ll}{3})(?=\p{Lu}\p{Ll})/u);
+  const hasLongWord = parts.some((part) => /[^._:,/ -]{16}/.test(part));
+  return h("span", { class: hasLongWord ? null : "words" }, parts.flatMap((part) => [part, h("wbr")]));
+}
 
 export const nameLink = (view, name) => link(breakable(name), view, name);
 
@@ -98,7 +102,8 @@ export class Table {
     const head = h("tr", {}, details && h("th", { class: "toggle", "aria-label": "Details" }), columns.map((column) => h("th", { class: column.class, scope: "col", title: column.hint }, column.title)));
     this.frame = h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label }, h("table", {}, h("thead", {}, head), this.body));
     this.empty = h("p", { class: "empty" }, empty);
-    this.element = h("div", {}, this.frame, this.empty, columns.some((column) => column.class?.includes("optional")) && columnSwitch(this.frame));
+    const hasOptionalColumns = columns.some((column) => column.class?.includes("optional"));
+    this.element = h("div", {}, hasOptionalColumns && columnSwitch(this.frame), this.frame, this.empty);
     this.frame.hidden = this.empty.hidden = true;
   }
 

@@ -1,7 +1,7 @@
 // Consumer groups and share groups: a list, and one of them with lag over time, partitions and members.
 
 import { Chart } from "./chart.js";
-import { command, quoted } from "./command.js";
+import { command, operand, quoted } from "./command.js";
 import { button, readOnly } from "./dialog.js";
 import { Table, Tiles, h, heading, href, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several, subscriptionOfGroup } from "./format.js";
@@ -130,7 +130,7 @@ export function group(name, settings) {
     tiles.set("Topics", count(seen.topicCount));
     tiles.set("Lag", count(lag), uncommitted ? `including ${count(uncommitted)} in partitions without a commit` : "offsets, all partitions");
     warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag });
-    setText(warning, `This group has a lag of ${several(lag, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
+    setChildren(warning, [`This group has a lag of ${several(lag, "offset")} and no members. Start its consumers. If it is no longer used, run `, command(`pillion group delete ${operand(name)}`)]);
     if (seen.type === "share") await share.update();
   }
   return { title: name, element, update, every: 3_000 };

@@ -2,7 +2,7 @@
 
 import { operand } from "./command.js";
 import { Table, h, href, setText, tag } from "./dom.js";
-import { several, time } from "./format.js";
+import { clock, several, time } from "./format.js";
 import { pagedList } from "./paging.js";
 import { short } from "./payload.js";
 import { recordDetails, recordLink } from "./record.js";
@@ -138,7 +138,7 @@ export function messages(name, query, settings) {
 const recordTable = (name, settings) => new Table([
   { title: "Timestamp", class: "nowrap optional", text: (record) => time(record.timestampMs) },
   { title: "Partition", class: "number optional", text: (record) => String(record.partition) },
-  { title: "Offset", class: "number", node: (record) => recordLink(String(record.offset), name, record) },
+  { title: "Offset", class: "number", node: (record) => [recordLink(String(record.offset), name, record), h("small", { class: "phone" }, clock(record.timestampMs, true))] },
   { title: "Event type", class: "nowrap", node: (record) => (record.change || record.eventType ? tag(record.change?.operation ?? record.eventType, "event") : h("span", { class: "soft" }, "–")) },
   { title: "Key", class: "clip narrow", node: (record) => short(record.plainKey == null ? record.key : { text: record.plainKey }) },
   { title: "Value", class: "clip", node: (record) => short(record.change ? { text: record.change.summary + (record.change.omitted ? ", …" : "") } : record.value) },

@@ -3,6 +3,7 @@
 import { button, openForm } from "./dialog.js";
 import { Table, facts, h, isSelected, keyedList, link, setChildren, setText, tag } from "./dom.js";
 import { duration, several, time } from "./format.js";
+import { short } from "./payload.js";
 import { openRedeliverForm } from "./redeliver.js";
 import { refresh } from "./server.js";
 import { keyLink, shorteningNote, typeName, waitingList } from "./waiting.js";
@@ -85,7 +86,7 @@ function failingCard(first, forms) {
   const element = h("li", { class: "card" }, title, error, h("div", { class: "soft" }, progress, note, recordLink(first)));
   function update({ event }) {
     const retry = event.retryInMs ? `is due for a retry in ${age(event.retryInMs)}` : "is ready for a worker";
-    setText(progress, `Event ${event.seq} has failed ${several(event.attempts, "time")} in ${age(event.ageMs)}, holds up ${several(event.backlog, "later event")}, and ${retry}.`);
+    setText(progress, `This event (seq ${event.seq}) has failed ${several(event.attempts, "time")} in ${age(event.ageMs)}, holds up ${several(event.backlog, "later event")}, and ${retry}.`);
     setText(note, shorteningNote(event));
     note.hidden = !note.textContent;
     if (!isSelected(error)) setText(error, event.error ?? "The handler reported no error.");
@@ -101,14 +102,14 @@ function pendingState({ isFailing, blockedBy, postponedForMs }) {
 
 function pendingTable(forms) {
   const details = (event) => [
-    event.blockedBy != null && h("p", {}, `It waits for event ${event.blockedBy}, which has the same key and is failing.`),
+    event.blockedBy != null && h("p", {}, `It waits for the event with seq ${event.blockedBy}, which has the same key and is failing.`),
     eventFacts(event), event.error && h("pre", {}, event.error), actions(event, forms),
   ];
   return new Table([
     { title: "Key", node: keyLink },
     { title: "Type", node: typeName },
     { title: "Topic", class: "optional", text: (event) => event.topic },
-    { title: "State", class: "nowrap", update: (cell, event) => setChildren(cell, [pendingState(event)]) },
+    { title: "State", class: "words", update: (cell, event) => setChildren(cell, [pendingState(event)]) },
     { title: "Age", class: "number optional", text: (event) => age(event.ageMs) },
   ], { key: (event) => event.seq, label: "Pending events", details });
 }
@@ -120,6 +121,7 @@ function discardedTable(forms) {
     { title: "Key", node: keyLink },
     { title: "Type", node: typeName },
     { title: "Topic", class: "optional", text: (event) => event.topic },
+    { title: "Reason", class: "optional", text: (event) => event.reason && short({ text: event.reason }) },
     { title: "Discarded", class: "optional nowrap", text: (event) => `${age(Math.max(event.nowMs - event.discardedAtMs, 1_000))} ago` },
     ...(forms ? [{ title: "Action", class: "nowrap", node: redeliver }] : []),
   ], { key: (event) => JSON.stringify([event.topic, event.partition, event.offset, event.id, event.discardedAtMs]), label: "Discarded events", details });

@@ -21,7 +21,7 @@ export function subscriptionTable() {
   return new Table([
     { title: "Subscription", node: (one) => link(one.name, "subscription", one.name) },
     { title: "State", class: "words", update: (cell, one) => setChildren(cell, [tag(...subscriptionState(one))]) },
-    { title: "Delivered", class: "number optional", text: (one) => count(one.delivered) },
+    { title: "Delivered", hint: "Since startup", class: "number optional", text: (one) => count(one.delivered) },
     { title: "Pending", class: "number", text: (one) => count(one.pending) },
     { title: "In topics", class: "number optional", text: (one) => count(one.inTopics) },
     { title: "Failing", class: "number", text: (one) => count(one.failing) },
@@ -79,9 +79,9 @@ function notes(seen) {
 function showTiles(tiles, seen) {
   const [state, tone] = subscriptionState(seen);
   tiles.set("State", state, "", tone);
-  tiles.set("Delivered", count(seen.delivered), `${several(seen.duplicates, "duplicate")} skipped`);
-  tiles.set("Pending", count(seen.pending), `limit ${count(seen.pendingMax)}`);
+  tiles.set("Delivered", count(seen.delivered), `since startup; ${several(seen.duplicates, "duplicate")} skipped`);
+  tiles.set("Pending", count(seen.pending), seen.postponed ? `${count(seen.postponed)} of them postponed` : `limit ${count(seen.pendingMax)}`);
   tiles.set("In topics", count(seen.inTopics), "not yet in the table");
-  tiles.set("Failing", count(seen.failing), seen.postponed ? `and ${count(seen.postponed)} postponed` : "", seen.failing ? "bad" : "");
+  tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");
   tiles.set("Discarded", count(seen.discarded));
 }

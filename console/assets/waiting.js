@@ -68,7 +68,7 @@ export function waitingList({ path, name, view, empty }) {
     clear: () => view.update([], "The events cannot be read."),
     show,
   });
-  const bar = h("div", { class: "bar", hidden: true }, list.search);
+  const bar = h("div", { class: "bar", hidden: true }, list.search, list.pager);
   let lastCounts;
 
   function show(events, { nowMs, hasDeniedTopics }, emptyPage) {
@@ -85,5 +85,5 @@ export function waitingList({ path, name, view, empty }) {
     lastCounts = counts;
     return list.update();
   }
-  return { element: h("div", { class: "events" }, bar, view.element, list.pager, denial), update, invalidate: list.invalidate };
+  return { element: h("div", { class: "events" }, bar, view.element, denial), update, invalidate: list.invalidate };
 }

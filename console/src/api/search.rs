@@ -70,7 +70,7 @@ pub(super) async fn page(
     merge.truncate(rows.len());
     let resume = merge.cursor();
     if resume.is_some() && !has_progressed {
-        let reason = "the records could not be read in time; try again, or use `pillion consume`";
+        let reason = "the records could not be read in time; try again, or read the topic on the command line";
         return Err(ApiError::new(StatusCode::GATEWAY_TIMEOUT, reason));
     }
 
