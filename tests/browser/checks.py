@@ -207,8 +207,10 @@ async def check_a_narrow_screen_scrolls_in_one_direction(browser, program, pictu
 async def check_the_keyboard_reaches_everything(browser, program, pictures):
     async with Pillion(program) as pillion:
         await shown(browser, pillion.url + "/#/")
-        for key, title in [("t", "Topics"), ("g", "Groups"), ("c", "Connectors"), ("r", "Traces"), ("s", "Sagas"), ("b", "Broker"), ("o", "Overview")]:
+        for key, title in [("t", "Topics"), ("g", "Groups"), ("b", "Broker"), ("o", "Overview")]:
             await browser.press(key)
+            # A view that the navigation does not list has no shortcut.
+            await browser.press("s")
             await browser.wait(f"document.title === '{title} · pillion'")
         await browser.press("?")
         await browser.wait("document.querySelector('#keys').open")
@@ -315,7 +317,7 @@ async def check_sagas_are_shown_by_state_and_step_by_step(browser, program, pict
             for key in "01980000-0000-7000-8000-000000000009":
                 await browser.press(key)
             await browser.evaluate("document.querySelector('main form').requestSubmit()")
-            await browser.wait("document.querySelector('.refusal')?.textContent.includes('the order does not exist')")
+            await browser.wait("document.querySelector('.refusal')?.textContent.includes('The order does not exist')")
             await shown(browser, pillion.url + "/#/sagas", "stuck")
             service.leave()
             await browser.wait("document.querySelector('.refusal')?.textContent.includes('cannot reach')", "the service being away")

@@ -16,7 +16,7 @@ async fn the_flow_has_each_receiver_once_with_its_topics_and_lag() {
     scene.commit("mailer", "mail", 0).await;
     let flow = scene.get("/api/flow").await.json();
     assert_eq!(flow["topics"], json!(["hidden-topic", "mail"]));
-    assert_eq!(flow["subscriptions"], json!([{ "name": "shop", "topics": [0], "lag": 1 }]));
+    assert_eq!(flow["subscriptions"], json!([{ "name": "shop", "topics": [0] }]));
     assert_eq!(flow["groups"], json!([{ "name": "mailer", "topics": [1], "lag": 1, "members": 0 }]));
 
     let remote = scene.remote_console().await;

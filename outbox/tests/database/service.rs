@@ -53,6 +53,7 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
         include_str!("../../../cdc/src/subscription/migrations/004_worker_version.sql"),
         include_str!("../../../cdc/src/subscription/migrations/007_queue.sql"),
         include_str!("../../../cdc/src/subscription/migrations/008_outcomes.sql"),
+        include_str!("../../../cdc/src/subscription/migrations/009_history.sql"),
         "END $migration$;\n",
         include_str!("../../../cdc/src/subscription/queue.sql"),
         include_str!("../../../cdc/src/subscription/types.sql"),

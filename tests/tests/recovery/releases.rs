@@ -156,7 +156,13 @@ async fn same(broker: &Running, expected: &Path) -> Result<()> {
         let described = broker.cli("topic describe").arg(topic).succeed().await?;
         ensure!(described.contains(setting), "{topic} has lost {setting}:\n{described}");
     }
-    let offsets = |text: &str| -> Result<Value> { Ok(serde_json::from_str::<Value>(text)?[0]["partitions"].take()) };
+    // A partition without a committed offset stores nothing, and earlier releases did not list it.
+    let offsets = |text: &str| -> Result<Value> {
+        let mut partitions: Vec<Value> =
+            serde_json::from_value(serde_json::from_str::<Value>(text)?[0]["partitions"].take())?;
+        partitions.retain(|partition| !partition["committedOffset"].is_null());
+        Ok(partitions.into())
+    };
     let described = broker.cli("group describe readers --json").succeed().await?;
     let released = offsets(&fs::read_to_string(expected.join("readers"))?)?;
     ensure!(includes(&offsets(&described)?, &released), "the group is another: {described}");
