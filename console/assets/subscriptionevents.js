@@ -9,6 +9,8 @@ import { refresh } from "./server.js";
 import { keyLink, shorteningNote, typeName, waitingList } from "./waiting.js";
 
 const age = (ms) => duration(ms / 1000);
+// A restore of the tables gives numbers to other events.
+const rowKey = ({ seq, topic, partition, offset }) => JSON.stringify([seq, topic, partition, offset]);
 
 /**
  * Creates the three lists of a subscription's page.
@@ -21,7 +23,7 @@ export function subscriptionEvents(name, allowEventActions) {
   const forms = allowEventActions ? { retry: (event) => openRetryForm(change, event), discard: (event) => openDiscardForm(change, event), redeliver } : null;
   const failing = waitingList({ path: "api/subscription/failing", name, view: failingCards(forms), empty: "No event is failing." });
   const pending = waitingList({ path: "api/subscription/events", name, view: pendingTable(forms), empty: "No event is pending." });
-  const discarded = waitingList({ path: "api/subscription/discarded", name, view: discardedTable(forms), empty: "No event is discarded." });
+  const discarded = waitingList({ path: "api/subscription/discarded", name, view: discardedTable(forms), empty: "No discarded event is listed. The list omits expired discards, and those made with pillion 0.5.0 or earlier." });
   const section = (id, title, list) => h("section", { id, class: "spaced" }, h("h2", {}, title), list.element);
   const element = h("div", { hidden: true },
     section("failing", "Failing events", failing), section("pending", "Pending events", pending), section("discarded", "Discarded events", discarded));
@@ -71,7 +73,7 @@ function failingCards(forms) {
   const none = h("p", { class: "empty", hidden: true });
   const show = keyedList(cards, ({ event }) => failingCard(event, forms));
   function update(events, empty) {
-    show(events.map((event) => ({ key: event.seq, event })));
+    show(events.map((event) => ({ key: rowKey(event), event })));
     none.hidden = events.length > 0;
     setChildren(none, [empty].flat());
   }
@@ -111,7 +113,7 @@ function pendingTable(forms) {
     { title: "Topic", class: "optional", text: (event) => event.topic },
     { title: "State", class: "words", update: (cell, event) => setChildren(cell, [pendingState(event)]) },
     { title: "Age", class: "number optional", text: (event) => age(event.ageMs) },
-  ], { key: (event) => event.seq, label: "Pending events", details });
+  ], { key: rowKey, label: "Pending events", details });
 }
 
 function discardedTable(forms) {

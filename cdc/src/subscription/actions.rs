@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::fate::RecordPosition;
 use super::handlers::Holder;
 use super::queue::{FIELDS, QueuedEvent};
 use super::schema::TYPE_NAME;
@@ -17,6 +18,8 @@ const DISCARD_REASON: &str = "an operator has discarded it";
 pub enum Selection {
     /// The events with these values of `seq`, even if they have not failed.
     Events(Vec<i64>),
+    /// The event with this `seq`, if it comes from this record. A restore of the tables gives numbers to other events.
+    Record(i64, RecordPosition),
     /// The failing and postponed events with this key.
     Key(String),
     /// Those events, and the events that wait for them.
@@ -108,6 +111,7 @@ fn condition(database: &Database<'_>, selection: &Selection) -> String {
         |key: &str| format!("e.retry_at IS NOT NULL AND ({is_failing} OR {is_postponed}) AND key = {}", literal(key));
     match selection {
         Selection::Events(numbers) => format!("seq = ANY (ARRAY{numbers:?}::bigint[])"),
+        Selection::Record(seq, record) => format!("seq = {seq} AND {}", record.condition()),
         Selection::Key(key) => holds_up(key),
         Selection::KeyWithBacklog(key) => {
             format!("lane IN (SELECT lane FROM {} e WHERE {})", database.name(""), holds_up(key))

@@ -45,6 +45,7 @@ struct Object {
     lacks_key: bool,
     hides_rows: bool,
     is_owned: bool,
+    is_table: bool,
     revision: Option<u32>,
 }
 
@@ -54,7 +55,7 @@ impl<'a> Database<'a> {
         let database = Self::connect(config).await?;
         let objects = database.objects().await?;
         let is_older = is_older(&objects);
-        let may_migrate = is_older && objects.iter().all(|object| object.is_owned);
+        let may_migrate = may_migrate(&objects);
         if may_migrate || !is_older && config.auto_init && database.missing(&objects).is_some() {
             database.refuse_dropped_table(&objects)?;
             let steps = schema::setup_steps(&config.table, &Setup::default());
@@ -72,6 +73,15 @@ impl<'a> Database<'a> {
     /// Connects, and checks the tables and functions.
     pub(super) async fn open(config: &'a SubscriptionConfig) -> Result<Self> {
         Self::connect(config).await?.checked().await
+    }
+
+    /// The failure of the start's checks, if there is one. A start that migrates the tables reports its own.
+    pub(super) async fn diagnose(config: &'a SubscriptionConfig) -> Result<()> {
+        let database = Self::connect(config).await?;
+        if may_migrate(&database.objects().await?) {
+            return Ok(());
+        }
+        database.checked().await.map(drop)
     }
 
     async fn checked(self) -> Result<Self> {
@@ -230,23 +240,23 @@ impl<'a> Database<'a> {
     async fn objects(&self) -> Result<Vec<Object>> {
         let table = &self.config.table;
         let query = format!(
-            "SELECT name, comment, lacks_key, hides_rows, revision, pg_has_role(owner, 'USAGE') AS is_owned,
+            "SELECT name, comment, lacks_key, hides_rows, revision, is_table, pg_has_role(owner, 'USAGE') AS is_owned,
                 is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
                 SELECT relname AS name, relowner AS owner, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
                     (SELECT bool_and(has_table_privilege(oid, p)) FROM unnest('{{select,insert,update,delete}}'::text[]) p)
                     AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key,
-                    row_security_active(oid) AS hides_rows, NULL::int AS revision
+                    row_security_active(oid) AS hides_rows, NULL::int AS revision, true AS is_table
                 FROM pg_class WHERE relname IN ({})
                 UNION ALL
                 SELECT proname, proowner, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false,
-                    false, {INSTALLED_REVISION}
+                    false, {INSTALLED_REVISION}, false
                 FROM pg_proc WHERE proname IN ({})
                 UNION ALL
                 SELECT relname, relowner, relnamespace, NULL,
-                    has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false, false, NULL
+                    has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false, false, NULL, false
                 FROM pg_class WHERE relkind = 'S' AND relname IN ({})
                 UNION ALL
-                SELECT proname, proowner, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL
+                SELECT proname, proowner, pronamespace, NULL, has_function_privilege(oid, 'EXECUTE'), false, false, NULL, false
                 FROM pg_proc WHERE proname IN ({})
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             self.names(&[&TABLES[..], &TYPE_TABLES, &[UNDONE_TABLE]].concat()),
@@ -276,6 +286,13 @@ pub(super) fn placeholders(count: usize) -> String {
 
 fn is_older(objects: &[Object]) -> bool {
     objects.iter().filter_map(|object| object.revision).any(|revision| revision < REVISION)
+}
+
+/// Whether the SQL is older, and the login owns it. A table without pillion's comment may be someone else's, which the
+/// migration reports.
+fn may_migrate(objects: &[Object]) -> bool {
+    let may_be_foreign = |object: &Object| object.is_table && object.comment.as_deref() != Some(COMMENT);
+    is_older(objects) && objects.iter().all(|object| object.is_owned || may_be_foreign(object))
 }
 
 fn read_only(config: &SubscriptionConfig) -> SubscriptionError {

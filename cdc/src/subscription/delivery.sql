@@ -35,7 +35,7 @@ END
 $pillion$;
 
 -- Stores a batch with its positions. Returns the indexes of the records whose events were delivered before or are earlier
--- in the batch, or null if the token has changed.
+-- in the batch, or null if the token has changed. The setting `pillion.history_retention` has the age at which histories expire.
 CREATE OR REPLACE FUNCTION {table_deliver}(old_token bigint, new_token bigint, positions jsonb, {batch_parameters})
 RETURNS bigint[] LANGUAGE plpgsql SET lock_timeout = '10s' {index_plans} AS $pillion$
 DECLARE
@@ -69,17 +69,39 @@ BEGIN
     next_seq := {table_lock}();
     -- Duplicates are rare, and ON CONFLICT searches the index twice.
     BEGIN
-        INSERT INTO {table_ids} (hash, lowest_seq) SELECT unnest(hashes), next_seq;
+        INSERT INTO {table_ids} (hash, lowest_seq, record_place)
+        SELECT e.hash, next_seq, {record_place} FROM (SELECT unnest(hashes), unnest(partitions), unnest(offsets)) e (hash, partition, record_offset);
     EXCEPTION WHEN unique_violation THEN
+        -- A record that is only read again is no repeat. Without a stored place, only a later record is known to be another one.
+        INSERT INTO {table_history} AS h ({history_columns}, is_repeat, is_outcome_lost)
+        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, is_repeat, is_outcome_lost FROM {batch}
+        LEFT JOIN LATERAL (SELECT record_place, stored_at FROM {table_ids} WHERE hash = hashes[e.n] OFFSET 0) i ON true, LATERAL (
+            SELECT coalesce(i.record_place <> {record_place}, e.record_time > i.stored_at OR e.n > array_position(hashes, hashes[e.n]), false),
+                (i.stored_at < now() - nullif(current_setting('pillion.history_retention', true), '')::interval) IS TRUE
+        ) facts (is_repeat, is_outcome_lost) WHERE is_repeat OR is_outcome_lost
+        ON CONFLICT ({history_key}) DO UPDATE SET record_time = excluded.record_time,
+            is_repeat = h.is_repeat OR excluded.is_repeat, is_outcome_lost = h.is_outcome_lost OR excluded.is_outcome_lost;
+
         WITH remembered AS (
-            INSERT INTO {table_ids} (hash, lowest_seq) SELECT DISTINCT unnest(hashes), next_seq
+            INSERT INTO {table_ids} (hash, lowest_seq, record_place)
+            SELECT DISTINCT ON (1) hashes[e.n], next_seq, {record_place} FROM {batch} ORDER BY 1, e.n
             ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
         )
         SELECT ARRAY(SELECT generate_series(1, cardinality(hashes))
             EXCEPT SELECT array_position(hashes, hash) FROM remembered WHERE NOT was_known) INTO duplicates;
-        INSERT INTO {table_history} ({history_columns}, is_repeat)
-        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, true FROM {batch} WHERE e.n = ANY (duplicates)
-        ON CONFLICT ({history_key}) DO UPDATE SET is_repeat = true, record_time = excluded.record_time;
+
+        -- A remembered event without other traces counts as handled, so they are renewed with its id. Whoever has locked
+        -- one of them is renewing it too.
+        WITH repeated AS MATERIALIZED (
+            SELECT {fingerprint} AS fingerprint, {variant} AS variant, coalesce(e.lane, 0) AS lane FROM {batch} WHERE e.n = ANY (duplicates)
+        ), renewed AS (
+            UPDATE {table_skipped} SET skipped_at = {skip_time}, stored_at = now() WHERE ctid = ANY (ARRAY(
+                SELECT s.ctid FROM repeated r, LATERAL (SELECT ctid FROM {table_skipped}
+                    WHERE fingerprint = r.fingerprint AND variant IN (r.variant, r.lane) FOR UPDATE SKIP LOCKED) s))
+        )
+        UPDATE {table_history} SET stored_at = now() WHERE ctid = ANY (ARRAY(
+            SELECT h.ctid FROM repeated r, LATERAL (SELECT ctid FROM {table_history}
+                WHERE fingerprint = r.fingerprint AND variant = r.variant AND stored_at < now() FOR UPDATE SKIP LOCKED) h));
     END;
     SELECT ARRAY(SELECT CASE WHEN n <> ALL (duplicates) THEN nextval({sequence}) END FROM generate_series(1, cardinality(hashes)) n),
         coalesce((SELECT seq FROM {table} WHERE seq >= stored_lowest ORDER BY seq LIMIT 1), next_seq),

@@ -14,9 +14,9 @@ use crate::shortened;
 /// The fields of a [`DiscardedEvent`], for a row `e` of the skipped events.
 const FIELDS: &str = r#"e.discard -> 'id' AS id, e.discard -> 'type' AS type, e.discard -> 'key' AS key, e.discard -> 'topic' AS topic,
     e.discard -> 'partition' AS partition, e.discard -> 'offset' AS offset, e.discard -> 'reason' AS reason,
-    (extract(epoch FROM e.stored_at) * 1000)::bigint AS "discardedAtMs""#;
+    (extract(epoch FROM {skip_time}) * 1000)::bigint AS "discardedAtMs""#;
 /// The order of the index. The events of one discard have the same time.
-const NEWEST_FIRST: &str = "ORDER BY stored_at DESC, variant DESC, fingerprint DESC";
+const NEWEST_FIRST: &str = "ORDER BY {skip_time} DESC, variant DESC, fingerprint DESC";
 
 /// The discarded events that a subscription remembers.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
@@ -60,12 +60,12 @@ pub struct DiscardedEvent {
 /// If the database or its tables cannot be used.
 pub async fn discards(config: &SubscriptionConfig, limit: u32) -> Result<Discards> {
     let database = Database::open(config).await?;
-    let rows = database.sql("{table_skipped} e WHERE discard IS NOT NULL");
+    let rows = "{table_skipped} e WHERE discard IS NOT NULL";
     let query = format!(
         "SELECT json_build_object('discarded', (SELECT count(*) FROM {rows}), 'discardedEvents', ARRAY(
             SELECT to_json(r) FROM (SELECT {FIELDS} FROM {rows} {NEWEST_FIRST} LIMIT {limit}) r))"
     );
-    database.value(&query).await
+    database.value(&database.sql(&query)).await
 }
 
 /// Reads a page of the discarded events whose topics are shown, the newest first.
@@ -79,14 +79,17 @@ pub async fn discarded_events(
 ) -> Result<Page<DiscardedEvent>> {
     let database = Database::open(config).await?;
     let (table, is_match) = (database.name("_skipped"), condition(&request.search));
+    let time = database.sql("{skip_time}");
+    let newest_first = database.sql(NEWEST_FIRST);
+    let fields = database.sql(FIELDS);
     let mut pager = Pager::<DiscardedEvent>::new(request);
     loop {
         let is_later = pager.after().map_or("true".to_owned(), |cursor| {
-            format!("(stored_at, variant, fingerprint) < ({})", cursor.literals().join(", "))
+            format!("({time}, variant, fingerprint) < ({})", cursor.literals().join(", "))
         });
-        let rows = format!("SELECT * FROM {table} WHERE discard IS NOT NULL AND {is_later} {NEWEST_FIRST}");
-        let cursor = "to_json(e.stored_at) #>> '{}', e.variant, e.fingerprint";
-        let found = database.value(&pager.statements(&rows, cursor, &is_match, FIELDS)).await?;
+        let rows = format!("SELECT * FROM {table} WHERE discard IS NOT NULL AND {is_later} {newest_first}");
+        let cursor = format!("to_json({time}) #>> '{{}}', e.variant, e.fingerprint");
+        let found = database.value(&pager.statements(&rows, &cursor, &is_match, &fields)).await?;
         if pager.add(found, |event| shows_topic(&event.topic), Instant::now()) {
             return Ok(pager.into_page());
         }

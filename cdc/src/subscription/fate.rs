@@ -8,7 +8,7 @@ use super::error::Result;
 use crate::postgres::profile::LOOKUP;
 use crate::postgres::quoting::literal;
 
-/// The present state of an event that had a certain `seq`. A number is never given to another event.
+/// The present state of an event that had a certain `seq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fate {
@@ -18,7 +18,7 @@ pub enum Fate {
     Taken,
     /// A handler or an operator has discarded it.
     Discarded,
-    /// A redelivery has put its record into the table under another number.
+    /// A redelivery, a reset or a restore has put its record into the table under another number.
     Renumbered,
     /// Its type was given up, or no worker has requested that type.
     Skipped,
@@ -40,16 +40,27 @@ pub struct RecordPosition {
     pub offset: i64,
 }
 
+impl RecordPosition {
+    /// A condition that holds for the row of the table of events that comes from this record.
+    pub(super) fn condition(&self) -> String {
+        let Self { topic, partition, offset } = self;
+        format!("(topic, partition, record_offset) = ({}, {partition}, {offset})", literal(topic))
+    }
+}
+
 /// Reads an event's fate. Without its `record`, a handled event cannot be told from a redelivered one, and is [`Fate::Gone`].
 ///
 /// # Errors
 /// If the database or its tables cannot be used.
 pub async fn fate(config: &SubscriptionConfig, seq: i64, record: Option<&RecordPosition>) -> Result<Fate> {
     let database = Database::open(config).await?;
-    let in_table = database.sql(&format!(
-        "SELECT to_json(CASE {{table_fate}}(nullif(e.xmax, '0')) WHEN 'in progress' THEN 'taken' ELSE 'waiting' END)
-         FROM {{table}} e WHERE seq = {seq}"
-    ));
+    let in_table = format!(
+        "SELECT to_json(CASE {}(nullif(e.xmax, '0')) WHEN 'in progress' THEN 'taken' ELSE 'waiting' END)
+         FROM {} e WHERE seq = {seq} AND {}",
+        database.name("_fate"),
+        database.name(""),
+        record.map_or("true".to_owned(), RecordPosition::condition)
+    );
     if let Some(fate) = database.value(&in_table).await? {
         return Ok(fate);
     }
@@ -60,19 +71,25 @@ pub async fn fate(config: &SubscriptionConfig, seq: i64, record: Option<&RecordP
 /// A query for the fate of an event that is not in the table under its number.
 fn after_leaving(database: &Database<'_>, seq: i64, record: Option<&RecordPosition>) -> String {
     let (table, skipped) = (database.name(""), database.name("_skipped"));
-    let (is_record, is_discard, otherwise) = match record {
-        Some(RecordPosition { topic, partition, offset }) => {
+    let (is_record, is_discard, was_delivered) = match record {
+        Some(record @ RecordPosition { topic, partition, offset }) => {
             let position = serde_json::json!({ "topic": topic, "partition": partition, "offset": offset });
-            let is_record = format!("(topic, partition, record_offset) = ({}, {partition}, {offset})", literal(topic));
-            (is_record, format!("discard @> {}", literal(&position.to_string())), "handled")
+            let was_delivered = format!(
+                "EXISTS (SELECT FROM {} o JOIN {} c USING (topic, partition)
+                    WHERE topic = {} AND partition = {partition} AND c.next_offset <= {offset} AND o.next_offset > {offset})",
+                database.name("_offsets"),
+                database.name("_checkpoints"),
+                literal(topic)
+            );
+            (record.condition(), format!("discard @> {}", literal(&position.to_string())), was_delivered)
         }
-        None => ("false".to_owned(), format!("discard -> 'seq' = '{seq}'"), "gone"),
+        None => ("false".to_owned(), format!("discard -> 'seq' = '{seq}'"), "false".to_owned()),
     };
     format!(
         "{LOOKUP} SELECT to_json(CASE
             WHEN EXISTS (SELECT FROM {table} WHERE {is_record}) THEN 'renumbered'
             WHEN EXISTS (SELECT FROM {skipped} WHERE discard IS NOT NULL AND {is_discard}) THEN 'discarded'
             WHEN EXISTS (SELECT FROM {skipped} WHERE seq = {seq}) THEN 'skipped'
-            ELSE '{otherwise}' END)"
+            WHEN {was_delivered} THEN 'handled' ELSE 'gone' END)"
     )
 }

@@ -30,6 +30,18 @@
 
 {history_key} = fingerprint, variant, partition, record_offset
 
+-- The value of `was_handled` in the first history of a waiting row `e`.
+{was_handled} = CASE WHEN e.predates_history THEN NULL ELSE false END
+
+-- The number of redeliveries in a row `h` of the history.
+{redeliveries} = (h.redeliveries + (EXISTS (SELECT FROM {table_ids} i WHERE i.hash = h.forgotten_hash OFFSET 0))::integer)
+
+-- The partition and the offset of a row `e` in one number, which keeps the rows of the ids small.
+{record_place} = ((e.partition::bigint << 44) # e.record_offset)
+
+-- The time at which a row of the skipped events was skipped or discarded.
+{skip_time} = coalesce(skipped_at, stored_at)
+
 {fingerprint} = {table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)
 
 {variant} = {table_variant}(e.lane, e.id, e.payload, e.record_time)

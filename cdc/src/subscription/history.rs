@@ -24,8 +24,9 @@ pub struct History {
 /// `is_discarded` is a condition for an event that is discarded now. An earlier release has left no row for its discards,
 /// and may have redelivered the event after it was handled.
 pub(super) fn json(database: &Database<'_>, fingerprint: &str, variant: &str, is_discarded: &str) -> String {
+    let redeliveries = database.sql("{redeliveries}");
     format!(
-        "(SELECT json_build_object('failures', coalesce(sum(h.failures), 0), 'redeliveries', coalesce(sum(h.redeliveries), 0),
+        "(SELECT json_build_object('failures', coalesce(sum(h.failures), 0), 'redeliveries', coalesce(sum({redeliveries}), 0),
             'wasHandled', CASE WHEN bool_or(h.was_handled) THEN true WHEN count(h.was_handled) < count(*) THEN NULL
                 WHEN bool_or(h.was_discarded) OR ({is_discarded}) IS NOT TRUE THEN false END)
          FROM {} h WHERE h.fingerprint = {fingerprint} AND h.variant = {variant})",
@@ -41,9 +42,12 @@ pub(super) fn json_of_copied(database: &Database<'_>, is_discarded: &str) -> Str
 /// A condition that holds if the copied record `c` was delivered so recently that a discard would still be known.
 pub(super) fn is_remembered(database: &Database<'_>) -> String {
     format!(
-        "EXISTS (SELECT FROM {} i WHERE i.hash = c.hash AND i.stored_at > now() - make_interval(secs => {}))",
+        "(EXISTS (SELECT FROM {} i WHERE i.hash = c.hash AND i.stored_at > now() - make_interval(secs => {}))
+            AND NOT EXISTS (SELECT FROM {} h WHERE h.fingerprint = {} AND h.variant = c.variant AND h.is_outcome_lost))",
         database.name("_ids"),
-        database.config.history_retention().as_secs_f64()
+        database.config.history_retention().as_secs_f64(),
+        database.name("_history"),
+        fingerprint_of_copied(database)
     )
 }
 
@@ -59,16 +63,22 @@ pub(super) fn has_been_handled(database: &Database<'_>) -> String {
 
 /// A statement that counts a redelivery of each copied record `c` that meets `condition`.
 pub(super) fn note_redeliveries(database: &Database<'_>, condition: &str) -> String {
+    note_outcomes(database, condition, "1, NULL")
+}
+
+/// A statement for a reset that is about to forget the ids of the copied records `c` that meet `condition`. It counts no
+/// redelivery yet, because another reset may skip the records before they are read.
+pub(super) fn note_forgotten(database: &Database<'_>, condition: &str) -> String {
+    note_outcomes(database, condition, "0, c.hash")
+}
+
+/// A statement for a reset after which the copied records deliver their events, even if they were repeats before.
+pub(super) fn unmark_repeats(database: &Database<'_>) -> String {
     format!(
-        "INSERT INTO {} AS old ({}, redeliveries, was_handled)
-         SELECT {}, c.variant, c.partition, c.record_offset, c.record_time, 1, {} FROM {TABLE} c WHERE {condition}
-         ON CONFLICT ({}) DO UPDATE SET redeliveries = old.redeliveries + 1, was_handled = old.was_handled OR excluded.was_handled,
-            record_time = excluded.record_time, stored_at = now()",
+        "UPDATE {} h SET is_repeat = false FROM {TABLE} c WHERE h.is_repeat
+            AND (h.fingerprint, h.variant, h.partition, h.record_offset) = ({}, c.variant, c.partition, c.record_offset)",
         database.name("_history"),
-        database.sql("{history_columns}"),
-        fingerprint_of_copied(database),
-        has_been_handled(database),
-        database.sql("{history_key}"),
+        fingerprint_of_copied(database)
     )
 }
 
@@ -79,6 +89,23 @@ pub(super) fn is_repeat(database: &Database<'_>) -> String {
             AND h.partition = c.partition AND h.record_offset = c.record_offset AND h.is_repeat AND h.redeliveries = 0)",
         database.name("_history"),
         fingerprint_of_copied(database)
+    )
+}
+
+/// Stores whether the events have been handled, before their other traces are replaced. `repetition` has the values of
+/// `redeliveries` and `forgotten_hash`.
+fn note_outcomes(database: &Database<'_>, condition: &str, repetition: &str) -> String {
+    format!(
+        "INSERT INTO {} AS h ({}, redeliveries, forgotten_hash, was_handled)
+         SELECT {}, c.variant, c.partition, c.record_offset, c.record_time, {repetition}, {} FROM {TABLE} c WHERE {condition}
+         ON CONFLICT ({}) DO UPDATE SET redeliveries = {} + excluded.redeliveries, forgotten_hash = excluded.forgotten_hash,
+            was_handled = h.was_handled OR excluded.was_handled, is_outcome_lost = false, record_time = excluded.record_time, stored_at = now()",
+        database.name("_history"),
+        database.sql("{history_columns}"),
+        fingerprint_of_copied(database),
+        has_been_handled(database),
+        database.sql("{history_key}"),
+        database.sql("{redeliveries}"),
     )
 }
 

@@ -122,7 +122,7 @@ impl LaterSearch {
 }
 
 /// Returns the [`LaterEvents`] among the copied records. A republished copy that was skipped is no later event. A record
-/// that was skipped when it was read a second time still is.
+/// that was skipped in a rebuilt topic still is.
 fn counting(database: &Database<'_>) -> String {
     let table = database.name("");
     let skipped = database.name("_skipped");

@@ -35,8 +35,10 @@ pub struct RecordFacts {
     pub skipped: Option<SkipReason>,
     /// The reason of a discard.
     pub reason: Option<String>,
-    /// Whether a delivery has skipped this record because it knew the event. That also happens when a record is read again.
+    /// Whether a delivery has skipped this record because another one had delivered the event. That also happens in a rebuilt topic.
     pub is_repeat: bool,
+    /// Whether its event was repeated after the traces of its outcome had expired.
+    pub is_outcome_lost: bool,
     /// The past of its event.
     pub history: History,
 }
@@ -197,7 +199,9 @@ fn record_facts(database: &Database<'_>) -> String {
             ORDER BY (s.variant = traced.variant) IS TRUE DESC LIMIT 1) skip ON true"#,
     );
     format!(
-        "ARRAY(SELECT json_build_object('skipped', skip.cause, 'reason', skip.reason, 'is_repeat', traced.is_repeat IS TRUE, 'history', {history})
-         FROM known k {joins} ORDER BY k.ordinality)"
+        "ARRAY(SELECT json_build_object('skipped', skip.cause, 'reason', skip.reason, 'is_repeat', traced.is_repeat IS TRUE, 'history', {history},
+            'is_outcome_lost', EXISTS (SELECT FROM {} h WHERE h.fingerprint = f.fingerprint AND h.is_outcome_lost OFFSET 0))
+         FROM known k {joins} ORDER BY k.ordinality)",
+        database.name("_history")
     )
 }

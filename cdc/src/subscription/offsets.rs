@@ -206,12 +206,13 @@ async fn prepare_repeats(
         let was_finished = format!("c.history IS DISTINCT FROM 'still-waiting' AND c.hash IN (SELECT hash FROM {ids})");
         statements.push(mark_skipped(database));
         statements.push(mark_waiting(database, "still-waiting"));
-        statements.push(history::note_redeliveries(database, &was_finished));
+        statements.push(history::note_forgotten(database, &was_finished));
     }
     statements.push(match forgets {
         true => format!("DELETE FROM {ids} i USING {TABLE} c WHERE i.hash = c.hash"),
         false => format!("DELETE FROM {TABLE} c USING {ids} i WHERE i.hash = c.hash"),
     });
+    statements.push(history::unmark_repeats(database));
     let is_chosen = format!("{} AND {CONTENT} IN (SELECT content FROM {TABLE})", staging::has_chosen_key());
     statements.push(format!("DELETE FROM {} e WHERE {is_chosen}", database.name("")));
     let is_skipped = staging::is_skipped(database);

@@ -13,10 +13,10 @@ LANGUAGE sql {index_plans} AS $pillion$
                 'partition', e.partition, 'offset', e.record_offset, 'seq', e.seq,
                 'reason', left(reason, 2000))
         FROM discarded e
-        ON CONFLICT (fingerprint, variant) DO UPDATE SET discard = excluded.discard, stored_at = now() WHERE s.is_discarded
+        ON CONFLICT (fingerprint, variant) DO UPDATE SET discard = excluded.discard, skipped_at = NULL, stored_at = now() WHERE s.is_discarded
     ), remembered AS (
-        INSERT INTO {table_history} ({history_columns}, was_discarded)
-        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, true FROM discarded e
+        INSERT INTO {table_history} ({history_columns}, was_discarded, failures, was_handled)
+        SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, true, e.attempts, {was_handled} FROM discarded e
         ON CONFLICT ({history_key}) DO UPDATE SET was_discarded = true, record_time = excluded.record_time, stored_at = now()
     )
     SELECT seq FROM discarded

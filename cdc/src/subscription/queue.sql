@@ -93,11 +93,13 @@ LANGUAGE sql STABLE {index_plans} AS $pillion$
 $pillion$;
 
 -- Adds to the failures in the history of these events, which outlasts their rows. The caller has locked the events.
+-- A new history begins with the event's attempts, which the caller raises before this call or lowers after it.
 CREATE OR REPLACE FUNCTION {table_count_failures}(seqs bigint[], added integer) RETURNS void
 LANGUAGE plpgsql STRICT {index_plans} AS $pillion$
 BEGIN
-    INSERT INTO {table_history} AS h ({history_columns}, failures)
-    SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, greatest(added, 0) FROM {table} e WHERE e.seq = ANY (seqs)
+    INSERT INTO {table_history} AS h ({history_columns}, failures, was_handled)
+    SELECT DISTINCT ON (1, 2, 3, 4) {history_values}, greatest(e.attempts + least(added, 0), 0), {was_handled}
+    FROM {table} e WHERE e.seq = ANY (seqs)
     ON CONFLICT ({history_key}) DO UPDATE SET failures = greatest(h.failures + added, 0), record_time = excluded.record_time, stored_at = now();
 END
 $pillion$;

@@ -187,10 +187,10 @@ pub(super) fn insertion(database: &Database<'_>, choice: &Choice) -> String {
             DELETE FROM {table} WHERE seq IN (SELECT seq FROM {table} WHERE seq IN (SELECT seq FROM numbered) FOR UPDATE SKIP LOCKED)
             RETURNING *
          )
-         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error, retry_at, ready_at, earlier_from) OVERRIDING SYSTEM VALUE
-         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL, NULL, CASE WHEN is_first THEN statement_timestamp() END, CASE WHEN is_first AND had_events THEN 0 END
+         INSERT INTO {table} (seq, {EVENT_COLUMNS}, attempts, error, retry_at, predates_history, ready_at, earlier_from) OVERRIDING SYSTEM VALUE
+         SELECT new_seq, {EVENT_COLUMNS}, 0, NULL, NULL, NULL, CASE WHEN is_first THEN statement_timestamp() END, CASE WHEN is_first AND had_events THEN 0 END
          FROM numbered JOIN {TABLE} USING (hash)
-         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error, retry_at, NULL, NULL FROM overtaken JOIN numbered USING (seq)
+         UNION ALL SELECT new_seq, {EVENT_COLUMNS}, attempts, error, retry_at, predates_history, NULL, NULL FROM overtaken JOIN numbered USING (seq)
          ORDER BY 1;
          UPDATE {} SET highest_seq = pg_sequence_last_value({sequence});
          DELETE FROM {TABLE} WHERE history = 'set-aside'",

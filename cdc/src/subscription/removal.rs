@@ -93,7 +93,7 @@ fn statement(database: &Database<'_>, age_ms: i64, locked: Locked) -> String {
          removed AS (DELETE FROM {{table}} WHERE seq = ANY (ARRAY(
             SELECT seq FROM {{table}} WHERE seq = ANY (ARRAY(SELECT seq FROM unwanted)) ORDER BY seq FOR UPDATE {skip_locked})) RETURNING seq),
          unskipped AS (DELETE FROM {{table_skipped}} s USING lost c
-            WHERE {is_skipped} AND NOT s.is_discarded AND c.stored_at > greatest(s.stored_at, {listed_at}) IS NOT TRUE RETURNING c.hash, s.name),
+            WHERE {is_skipped} AND NOT s.is_discarded AND c.stored_at > greatest(coalesce(s.skipped_at, s.stored_at), {listed_at}) IS NOT TRUE RETURNING c.hash, s.name),
          counted AS (UPDATE {{table_types}} t SET skipped = t.skipped - u.events
             FROM (SELECT name, count(*) AS events FROM unskipped GROUP BY name) u WHERE t.name = u.name),
          forgotten AS (DELETE FROM {{table_ids}} WHERE was_handled IS NULL

@@ -10,6 +10,12 @@ BEGIN
     END IF;
     -- A process that still delivers with an older revision loses its token, and then refuses this one.
     UPDATE {table_owner} SET token = ~token;
+    -- A success writes no history, so earlier failures are copied now. The limit bounds the time for which the table is
+    -- locked. The other events get their history when they fail again or are discarded.
+    INSERT INTO {table_history} ({history_columns}, failures, was_handled)
+    SELECT {history_values}, e.attempts, {was_handled}
+    FROM {table} e WHERE e.predates_history AND e.retry_at IS NOT NULL AND e.attempts > 0 LIMIT 50000
+    ON CONFLICT DO NOTHING;
     -- The objects of later revisions get the same owner and the same users as the table of events.
     FOREACH target IN ARRAY ARRAY[{added_objects}] LOOP
         BEGIN

@@ -117,7 +117,10 @@ pub fn setup_steps(table: &TableName, setup: &Setup) -> Vec<Step> {
     let functions = expand(&FUNCTION_FILES.join("\n"), table).trim_end().to_owned();
     let mut steps = roles::login(setup);
     steps.extend(schema_step(table));
-    steps.push(Step::new(Object::Subscription(table.clone()), [migrate, comments, functions]));
+    steps.push(Step::new(
+        Object::Subscription(table.clone()),
+        [refuse_foreign_tables(table), migrate, comments, functions],
+    ));
     for (role, is_worker) in [(&setup.role, false), (&setup.worker_role, true)] {
         let step =
             |role: &String| Step::new(Object::Privileges(role.clone()), [grants(table, role, is_worker).join("\n")]);
@@ -127,6 +130,16 @@ pub fn setup_steps(table: &TableName, setup: &Setup) -> Vec<Step> {
     let own_functions = Vec::from_iter(FUNCTIONS.iter().chain(&ADDED_FUNCTIONS).map(|suffix| object(table, suffix)));
     steps.push(ownership::of_tables(own_tables, &own_functions, setup.owner.as_deref()));
     steps
+}
+
+/// The statement that fails if a migration would adopt a table that pillion has not created.
+fn refuse_foreign_tables(table: &TableName) -> String {
+    let is_table = |suffix: &&&str| TABLES.contains(suffix) || TYPE_TABLES.contains(suffix) || **suffix == UNDONE_TABLE;
+    let mut rows = Vec::new();
+    for (revision, suffixes, _) in MIGRATIONS {
+        rows.extend(suffixes.iter().filter(is_table).map(|suffix| format!("('{{table{suffix}}}', {revision})")));
+    }
+    expand(&include_str!("foreign_tables.sql").trim_end().replace("{revisions_of_tables}", &rows.join(", ")), table)
 }
 
 /// Replaces the placeholders of an SQL text. `{table_ids}` is the qualified name with that suffix, and `{index_key}` the plain one.

@@ -99,7 +99,12 @@ impl<'a> Store<'a> {
         let (old, new) = (*token, rand::random::<i64>());
         let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&old, Type::INT8), (&new, Type::INT8)];
         parameters.extend(arguments);
-        let query = format!("SELECT {}({})", self.database.name(suffix), placeholders(parameters.len()));
+        let query = format!(
+            "SELECT {}({}) FROM set_config('pillion.history_retention', '{} seconds', true)",
+            self.database.name(suffix),
+            placeholders(parameters.len()),
+            self.database.config.history_retention().as_secs_f64()
+        );
         let row = temporary.unwrap_or(self.database).call(&query, &parameters).await?;
         *token = new;
         row.try_get::<_, Option<_>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)

@@ -88,7 +88,7 @@ async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> S
         let Err(mut error) = session::run(config, status, &mut history).await;
         // The start's checks explain a dropped table or a revoked privilege better than the failed statement.
         if let SubscriptionError::Fatal(_) = error
-            && let Err(cause @ SubscriptionError::Fatal(_)) = Database::open(config).await
+            && let Err(cause @ SubscriptionError::Fatal(_)) = Database::diagnose(config).await
             && !config.auto_init
         {
             error = cause;

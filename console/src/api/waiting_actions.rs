@@ -1,7 +1,7 @@
 //! The retry and the discard of a subscription's waiting events.
 //!
-//! One statement changes an event only if it still waits under the number that the user saw. If it changes nothing, the
-//! request is refused with what has become of the event.
+//! One statement changes an event only if it still waits with the number and the record that the user saw. If it changes
+//! nothing, the request is refused with what has become of the event.
 
 use axum::Json;
 use axum::extract::State;
@@ -25,15 +25,24 @@ const EXAMINED_EVENTS_MAX: u32 = 100;
 pub(super) struct Change {
     name: String,
     seq: Option<i64>,
-    /// The event's record, by which a refusal can be more exact.
+    /// The event's record. Without it, `seq` may name another event after a restore of the tables.
     record: Option<RecordPosition>,
+}
+
+impl Change {
+    fn selection(&self) -> Selection {
+        match (self.seq, &self.record) {
+            (Some(seq), Some(record)) => Selection::Record(seq, record.clone()),
+            (Some(seq), None) => Selection::Events(vec![seq]),
+            (None, _) => Selection::Failing,
+        }
+    }
 }
 
 /// Handles `POST /api/subscription/retry`. Without `seq`, it retries all failing events.
 pub(super) async fn retry(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let found = find(&api, &change.name)?;
-    let selection = change.seq.map_or(Selection::Failing, |seq| Selection::Events(vec![seq]));
-    let selection = authorize(&api, &found.config, selection).await?;
+    let selection = authorize(&api, &found.config, change.selection()).await?;
     let retried = subscription::retry(&found.config, &selection, EXAMINED_EVENTS_MAX).await;
     let retried = retried.map_err(|error| ApiError::upstream(&error))?;
     if retried.count == 0 {
@@ -54,7 +63,7 @@ pub(super) async fn retry(State(api): State<Api>, Command(change): Command<Chang
 pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let seq = change.seq.ok_or_else(|| ApiError::bad("name the event to discard with seq"))?;
     let config = find(&api, &change.name)?.config;
-    let selection = authorize(&api, &config, Selection::Events(vec![seq])).await?;
+    let selection = authorize(&api, &config, change.selection()).await?;
     // The discard would wait for a running handler.
     let before = fate(&config, seq, &change).await?;
     if before != Fate::Waiting {
@@ -101,13 +110,13 @@ fn refusal(fate: Fate) -> String {
         Fate::Taken => "a worker is handling this event, or the previous one with its key. Wait for the result",
         Fate::Discarded => "the event has been discarded in the meantime",
         Fate::Renumbered => {
-            "a redelivery has given the event a new place in the queue. Find it among the pending events"
+            "a redelivery or a restore has given the event a new place in the queue. Find it among the pending events"
         }
         Fate::Skipped => {
             "the service no longer stores events of this type, and has removed this one without handling it"
         }
         Fate::Handled => "the event has been handled in the meantime",
-        Fate::Gone => "no event with this number is waiting. The timeline of its key shows what has become of it",
+        Fate::Gone => "the event is not waiting under this number. The timeline of its key shows what has become of it",
     };
     format!("nothing was changed, because {cause}")
 }

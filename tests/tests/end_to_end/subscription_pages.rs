@@ -193,7 +193,24 @@ async fn a_retry_and_a_discard_are_refused_once_the_event_has_changed() -> Resul
     let redeliver =
         Pillion::new("subscription redeliver billing --discarded --yes --postgres").arg(scene.postgres.url());
     redeliver.set([format!("bootstrap.servers={}", scene.pillion.address())]).succeed().await?;
-    scene.assert_refused(discarded, "a redelivery has given the event a new place").await
+    scene.assert_refused(discarded, "has given the event a new place").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_and_a_discard_are_refused_if_a_restore_has_given_the_number_to_another_event() -> Result<()> {
+    let scene = Scene::start(&[]).await?;
+    scene.send(2, 2).await?;
+    scene.database.batch_execute(FAIL_ALL).await?;
+    let listed = scene.pillion.get("/api/subscription/failing?name=billing").await?.body;
+    let mut seen = listed["events"][0].clone();
+    seen["seq"] = listed["events"][1]["seq"].clone();
+    scene.assert_refused(&seen, "has given the event a new place").await?;
+    // The restored subscription has not reached this record yet.
+    seen["offset"] = json!(1000);
+    scene.assert_refused(&seen, "is not waiting under this number").await?;
+    let untouched = scene.database.query("SELECT FROM received_events WHERE retry_at > now()", &[]).await?;
+    assert_eq!(untouched.len(), 2);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

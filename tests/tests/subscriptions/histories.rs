@@ -14,7 +14,7 @@ const TYPES: &str = "Placed,Cancelled";
 struct Console {
     scene: Scene,
     port: HeldPort,
-    _running: Program,
+    running: Program,
 }
 
 impl Console {
@@ -24,7 +24,7 @@ impl Console {
         let running = scene.subscribe_with_console(&port)?;
         scene.until_received(payloads).await?;
         until_shown(&port, "/api/subscriptions", |_| true).await?;
-        Ok(Self { scene, port, _running: running })
+        Ok(Self { scene, port, running })
     }
 
     async fn get(&self, path: &str) -> Result<Value> {
@@ -78,6 +78,41 @@ impl Console {
     async fn discard(&self) -> Result<()> {
         let discard = "SELECT received_events_discard(ARRAY[min(seq)], 'given up') FROM received_events";
         Ok(self.scene.database.batch_execute(discard).await?)
+    }
+
+    /// Sends records as `outbox republish` does.
+    async fn republish(&self, records: &str) -> Result<()> {
+        let mut copies = Vec::from_iter(records.split(' ').map(record));
+        for copy in &mut copies {
+            copy.headers.push(header("pillion.republished", b"1 orders"));
+        }
+        self.scene.send(copies, Compression::None).await
+    }
+
+    /// Resets the subscription to the start, and waits until it has reached its former offset.
+    async fn read_again(&self) -> Result<()> {
+        let offset = "SELECT next_offset FROM received_events_offsets";
+        let end = words(&self.scene.database, offset).await?;
+        self.scene.command("reset billing --all-topics --to start --execute").succeed().await?;
+        self.scene.until(offset, &end).await
+    }
+
+    /// Lets time pass for the rows that expire.
+    async fn age(&self, time: &str) -> Result<()> {
+        for table in ["checkpoints", "history", "skipped", "ids"] {
+            let age = format!("UPDATE received_events_{table} SET stored_at = stored_at - interval '{time}'");
+            self.scene.database.batch_execute(&age).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the traces that the maintenance would delete after its settling time.
+    async fn expire(&self) -> Result<()> {
+        for table in ["checkpoints", "history", "skipped"] {
+            let expire = format!("DELETE FROM received_events_{table} WHERE stored_at < now() - interval '21 days'");
+            self.scene.database.batch_execute(&expire).await?;
+        }
+        Ok(())
     }
 }
 
@@ -235,9 +270,88 @@ async fn a_duplicate_is_told_from_its_original_also_in_one_batch_and_after_a_res
     let copy = &console.progress("a").await?[3];
     assert!(copy["state"] == "passed" && copy["outcome"].is_null() && copy["isDuplicate"] == true, "{copy}");
 
-    console.scene.command("reset billing --all-topics --to start --execute").succeed().await?;
-    console.scene.until("SELECT count(*) FROM received_events_history WHERE is_repeat", "4").await?;
+    console.read_again().await?;
     assert_eq!(console.verdicts("a").await?, expected);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_republished_record_that_has_delivered_its_event_is_no_duplicate_after_a_reset() -> Result<()> {
+    let console = Console::start("b1#9:Placed", "b1").await?;
+    console.scene.handle(TYPES).await?;
+    console.republish("a1#1:Placed a2#2:Cancelled").await?;
+    console.scene.until_received("a1 a2").await?;
+    console.discard().await?;
+    console.scene.handle(TYPES).await?;
+    console.read_again().await?;
+    assert_eq!(console.verdicts("a").await?, "discarded; handled");
+    assert!(text(&console.form(1).await?["laterEvents"]).contains("Cancelled"));
+    assert_eq!(words(&console.scene.database, "SELECT record_offset FROM received_events_history").await?, "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skipped_event_is_remembered_as_long_as_a_repeat_keeps_its_id() -> Result<()> {
+    for is_reset in [true, false] {
+        let console = Console::start("a1#1:Placed a2#2:Viewed", "a1 a2").await?;
+        console.fail().await?;
+        console.discard().await?;
+        console.scene.command("ignore billing --type Viewed").succeed().await?;
+        console.age("15 days").await?;
+        let discards = || console.get("/api/subscription/discarded?name=billing");
+        let discarded_at = discards().await?["events"][0]["discardedAtMs"].as_i64().context("no discard")?;
+        if is_reset {
+            console.read_again().await?;
+        } else {
+            console.republish("a1#1:Placed a2#2:Viewed").await?;
+            console.scene.until("SELECT next_offset FROM received_events_offsets", "4").await?;
+        }
+        assert_eq!(discards().await?["events"][0]["discardedAtMs"], discarded_at);
+
+        console.age("7 days").await?;
+        console.expire().await?;
+        assert!(console.verdicts("a").await?.starts_with("discarded; no handler, ignored"), "{is_reset}");
+        assert_eq!(console.progress("a").await?[0]["history"]["failures"], 1);
+        assert_eq!(console.form(0).await?["mayRepeat"], false);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_does_not_make_an_event_handled_whose_id_has_outlasted_its_discard() -> Result<()> {
+    let console = Console::start("a1#1:Placed", "a1").await?;
+    console.discard().await?;
+    // A subscription keeps its ids for longer while an outbox could publish their events again.
+    let keep_ids = "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+        CREATE TRIGGER keep BEFORE DELETE ON received_events_ids FOR EACH ROW EXECUTE FUNCTION keep()";
+    console.scene.database.batch_execute(keep_ids).await?;
+    console.age("30 days").await?;
+    console.expire().await?;
+    console.read_again().await?;
+    assert_eq!(console.verdicts("a").await?, "outcome unknown");
+    assert!(text(&console.form(0).await?["standing"]).contains("cannot tell"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_a_reset_has_forgotten_and_another_has_skipped_is_neither_handled_nor_redelivered() -> Result<()>
+{
+    let mut console = Console::start("a1#1:Placed a2#2:Placed", "a1 a2").await?;
+    console.discard().await?;
+    console.discard().await?;
+    console.redeliver(1).await?;
+    console.running.kill().await?;
+    for target in ["start --forget-ids", "end"] {
+        console.scene.command(&format!("reset billing --all-topics --to {target} --execute")).succeed().await?;
+    }
+    console.running = console.scene.subscribe_with_console(&console.port)?;
+    until_shown(&console.port, "/api/subscriptions", |_| true).await?;
+    assert_eq!(console.verdicts("a").await?, "outcome unknown; outcome unknown");
+    assert_eq!(console.progress("a").await?[0]["history"]["redeliveries"], 0);
+
+    console.scene.command("reset billing --all-topics --to start --force --execute").succeed().await?;
+    console.scene.until_received("a1 a2").await?;
+    assert_eq!(console.progress("a").await?[0]["history"]["redeliveries"], 1);
     Ok(())
 }
 
@@ -245,9 +359,7 @@ async fn a_duplicate_is_told_from_its_original_also_in_one_batch_and_after_a_res
 async fn a_republished_copy_is_a_duplicate_without_its_original_and_no_later_event() -> Result<()> {
     let console = Console::start("a1#1:Placed a2#2:Cancelled", "a1 a2").await?;
     console.scene.handle(TYPES).await?;
-    let mut copy = record("a1#1:Placed");
-    copy.headers.push(header("pillion.republished", b"1 orders"));
-    console.scene.send(vec![copy], Compression::None).await?;
+    console.republish("a1#1:Placed").await?;
     console.scene.until("SELECT next_offset FROM received_events_offsets", "3").await?;
     let newest = console.get("/api/timeline?q=a&limit=1").await?;
     assert_eq!(newest["events"][0]["consumers"][0]["verdict"], "skipped as a duplicate");

@@ -132,6 +132,46 @@ async fn a_worker_role_of_release_0_5_can_report_every_outcome_and_a_failure_wit
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_event_of_an_earlier_release_keeps_its_failures_and_has_an_unknown_past() -> Result<()> {
+    for (sql, schema) in [(RELEASE_0_2, "public"), (RELEASE_0_5, "pillion")] {
+        let scene = released(sql, schema).await?;
+        scene.command(&format!("init billing --table {schema}.received_events --apply")).succeed().await?;
+        let histories = "SELECT record_offset, failures, was_handled FROM received_events_history ORDER BY 1";
+        assert_eq!(words(&scene.database, histories).await?, "0 10 -");
+
+        let outcomes =
+            "INSERT INTO received_events (payload, topic, partition, record_offset) VALUES ('c1', 'orders', 0, 3);
+            SET ROLE worker; SELECT received_events_fail(3, 'declined');
+            SELECT received_events_discard(array_agg(seq), 'given up') FROM received_events";
+        scene.database.batch_execute(outcomes).await?;
+        assert_eq!(words(&scene.database, histories).await?, "0 10 - 1 0 - 2 1 - 3 0 f");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_table_with_the_name_of_a_new_one_is_reported_and_never_adopted() -> Result<()> {
+    for (owner, suffix) in [("billing", "history"), ("relay", "undone")] {
+        let scene = released(RELEASE_0_4, "public").await?;
+        let table = format!("received_events_{suffix}");
+        let create =
+            format!("RESET ROLE; CREATE TABLE {table} (stored_at timestamptz); ALTER TABLE {table} OWNER TO {owner}");
+        scene.database.batch_execute(&create).await?;
+        let reason = format!("{table}\", but a table that it has not created has that name");
+        let running = subscribe_as(&scene, "billing")?;
+        running.log_with("a table that it has not created").await?;
+        assert!(!running.log().contains("earlier release"), "{}", running.log());
+        let refusal = scene.command("init billing --apply").fail().await?;
+        assert!(refusal.contains(&reason), "{refusal}");
+        assert_eq!(words(&scene.database, &format!("SELECT obj_description('{table}'::regclass)")).await?, "-");
+
+        scene.database.batch_execute(&format!("ALTER TABLE {table} RENAME TO own")).await?;
+        scene.until(REVISIONS, "9").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_waits_for_a_handler_and_loses_nothing_when_it_is_killed() -> Result<()> {
     let scene = released(RELEASE_0_2, "public").await?;
     let (worker, take) = (scene.postgres.connect().await?, "SELECT payload FROM received_events_take()");

@@ -11,12 +11,25 @@ CREATE TABLE IF NOT EXISTS {table_history} (
     -- Whether the event had been handled before a redelivery. It is null if that was not known.
     was_handled   boolean DEFAULT false,
     was_discarded boolean NOT NULL DEFAULT false,
-    -- Whether a delivery has skipped the record, because it knew the event already.
+    -- Whether a delivery has skipped the record, because another record had delivered the event.
     is_repeat     boolean NOT NULL DEFAULT false,
+    -- Whether the event was repeated after the traces of its outcome had expired, while its id was still remembered.
+    is_outcome_lost boolean NOT NULL DEFAULT false,
+    -- The hash that a reset has removed from the ids. It counts as one more redelivery once a delivery has stored it again.
+    forgotten_hash uuid,
     stored_at     timestamptz NOT NULL DEFAULT now(),
     PRIMARY KEY (fingerprint, variant, partition, record_offset)
 );
 
 IF to_regclass('{table_history_age}') IS NULL THEN
     CREATE INDEX IF NOT EXISTS {index_history_age} ON {table_history} (stored_at);
+END IF;
+
+-- The place of the record that has delivered the event. It is null if an earlier revision has delivered it.
+ALTER TABLE {table_ids} ADD IF NOT EXISTS record_place bigint;
+
+-- An earlier revision may have redelivered any waiting event after it was handled. The default marks them without a rewrite.
+IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{table}'::regclass AND attname = 'predates_history') THEN
+    ALTER TABLE {table} ADD predates_history boolean DEFAULT true;
+    ALTER TABLE {table} ALTER predates_history DROP DEFAULT;
 END IF;

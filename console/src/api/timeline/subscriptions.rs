@@ -60,8 +60,7 @@ fn is_row_of(waiting: &WaitingEvent, event: &Event) -> bool {
         && event.offset == Some(waiting.offset)
 }
 
-/// Whether another record had the event first. A delivery also skips an event's only record if it reads that again, as after
-/// a reset or in a rebuilt topic.
+/// Whether another record had the event first. A delivery also skips an event's only record in a rebuilt topic.
 fn is_copy(event: &Event, events: &[Event]) -> bool {
     let is_original = |other: &Event| {
         other.sought.is_some()
@@ -99,7 +98,7 @@ fn of_passed(name: &str, event: &Event, facts: &RecordFacts, found: &Received) -
         }
         None if waits_elsewhere(event, found) => unknown("an event with this id waits under another record"),
         None if !found.shows_skipped => unknown("the subscription takes its ids from another header"),
-        None if was_delivered(event, found) || facts.history.redeliveries > 0 => (Some("handled"), None),
+        None if was_delivered(event, found) && !facts.is_outcome_lost => (Some("handled"), None),
         None => unknown("the record is older than the subscription's memory, its start or its last reset"),
     };
     Consumer { outcome, detail, ..Consumer::new("subscription", name, "passed") }

@@ -37,7 +37,8 @@ impl Discarded {
             return Ok(write_json(&mut stdout, &json!(discards))?);
         }
         if discards.discarded == 0 {
-            return Ok(writeln!(stdout, "no event is discarded")?);
+            let omitted = "the list omits expired discards, and those made with pillion 0.5.0 or earlier";
+            return Ok(writeln!(stdout, "no discarded event is listed; {omitted}")?);
         }
         let mut table = Table::new(["DISCARDED", "TOPIC", "KEY", "TYPE", "ID", "REASON"]);
         for event in discards.discarded_events {
