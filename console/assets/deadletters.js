@@ -58,6 +58,7 @@ export function deadLetters(scope, settings) {
       one.truncated.length > 0 && h("small", {}, `The letter has no complete copy of ${one.truncated.join(", ")}, because the row was too large.`),
       one.isChange && one.state === "open" && h("small", {}, "A table's change cannot be replayed. Remove the cause, and repair or snapshot the table."),
       one.first && h("small", {}, "The event first failed as ", recordLink(`letter ${position(one.first)}`, one.first), "."),
+      one.state === "replayed" && !one.next && one.id && h("small", {}, link("See the result in its timeline.", "timeline", one.id)),
       one.next && h("small", {}, "It failed again as ", recordLink(`letter ${position(one.next)}`, one.next), "."));
   }
 
@@ -103,11 +104,12 @@ export function deadLetters(scope, settings) {
   }
 
   function show(letters, response, empty) {
-    const { all, open, others, warning } = response;
+    const { all, open, others, othersOpen, warning } = response;
     topic = response.topic;
     bar.hidden = all <= 1 && list.search.value === "";
     const counts = all === 0 ? "" : warning ? sentence(warning) : `${count(open)} of ${count(all)} open.${open > 1 ? " The oldest open letter is listed first." : ""}`;
-    setChildren(summary, others ? [`${counts} `, link(`Letters of other connectors: ${count(others)}`, "topic", topic, "dead-letters")] : [counts]);
+    const otherCounts = othersOpen == null ? `${count(others)}, open or closed` : `${count(othersOpen)} of ${count(others)} open`;
+    setChildren(summary, others ? [`${counts} `, link(`Letters of other connectors: ${otherCounts}`, "topic", topic, "dead-letters")] : [counts]);
     table.update(letters, empty ?? (others ? "This connector has no dead letters." : `There are no dead letters in ${topic}.`));
   }
 

@@ -7,6 +7,7 @@ import { short } from "./payload.js";
 import { fetchJson } from "./server.js";
 
 const LATER_EVENTS_SHOWN = 3;
+const BLOCKING = "Pillion refuses an event that it knows would fail again. If the event fails for another reason, the connector stops at it, and all its later events wait. You cannot undo that in the console.";
 
 /**
  * Reads the letter's current values and the later events of its key, and then opens the form.
@@ -19,7 +20,7 @@ const LATER_EVENTS_SHOWN = 3;
  */
 export async function openReplayForm(letter, seen, onSent) {
   const page = location.hash;
-  const { values, roles, destination } = await fetchJson("api/dead-letter", seen);
+  const { values, roles, destination, failureBlocks } = await fetchJson("api/dead-letter", seen);
   const editors = values.columns.map((column) => editor(column, roles));
   const editorOf = (role) => editors.find(({ name }) => name === roles[role]);
   const main = new Set(["route", "key", "type", "payload"].map(editorOf).filter(Boolean));
@@ -53,6 +54,7 @@ export async function openReplayForm(letter, seen, onSent) {
     h("p", { class: "notice" }, `It failed because: ${letter.reason}`),
     later,
     h("p", {}, effect(letter, seen, values)),
+    failureBlocks && h("p", {}, BLOCKING),
     topic && field("topic", topic),
     ...[...main].map((one) => one.element),
     others.length > 0 && h("details", { open: others.some((one) => one.input.required) }, h("summary", {}, "Other columns"), others.map((one) => one.element)),

@@ -2,7 +2,7 @@
 
 import { command, operand } from "./command.js";
 import { button } from "./dialog.js";
-import { h, heading, link, tag } from "./dom.js";
+import { h, heading, href, link, tag } from "./dom.js";
 import { clock, count, several, time } from "./format.js";
 import { pagedList } from "./paging.js";
 import { openRedeliverForm } from "./redeliver.js";
@@ -10,7 +10,7 @@ import { fetchJson, refresh } from "./server.js";
 import { traceLink } from "./traces.js";
 
 const PAGE_EVENTS = 200;
-const letterTones = { replayed: "good", dismissed: "", open: "bad" };
+const letterTones = { replayed: "", dismissed: "", open: "bad" };
 const stateTones = { passed: "good", delivered: "", failing: "bad", "dead-lettered": "bad" };
 const outcomeTones = { handled: "good", "set-aside": "", ignored: "" };
 
@@ -52,6 +52,7 @@ function entry(event, subscriptions, settings) {
       label(event)),
     h("code", { class: event.error && "bad" }, event.error ?? event.summary),
     h("div", { class: "soft" }, lookup("Key", event.key), lookup("Id", event.id), lookup("Trace", traceId), trace.href && trace),
+    event.senderRemark && h("div", {}, h("b", {}, event.senderRemark), link("Show the connector", "connector", event.sender)),
     event.consumers.map((one) => consumer(event, one, subscriptions, settings)));
 }
 
@@ -68,11 +69,13 @@ function consumer(event, one, subscriptions, { allowEventActions }) {
   const isSubscription = kind === "subscription";
   const page = isSubscription ? subscriptions.includes(name) && "subscription" : "group";
   const mayRedeliver = allowEventActions && isSubscription && state === "passed" && outcome !== "set-aside";
+  const hasFailure = page === "subscription" && (state === "failing" || state === "blocked");
   const redeliver = () => openRedeliverForm({ name, topic: event.source, partition: event.partition, offset: event.offset });
   return h("div", { class: "consumer" }, tag(one.verdict, tone(one)),
     h("span", {}, `${kind.replace("-", " ")} `, page ? link(name, page, name) : name),
     one.detail && h("span", { class: "soft" }, one.detail),
     one.remarks.length > 0 && h("span", {}, one.remarks.join(" ")),
+    hasFailure && h("a", { href: `${href(page, name)}?show=failing` }, "Show the failing events"),
     mayRedeliver && button("Redeliver", redeliver, "redeliver"));
 }
 

@@ -117,6 +117,15 @@ async def check_an_oversized_dead_letter_is_explained_and_fails_again(browser, p
         await desktop.click("Replay", f"{LETTERS} button")
         await desktop.shows("The value has 1.43 MiB, which is too large to edit here", "dialog")
         await desktop.click("Replay now")
+        await desktop.shows("would fail again: a record of", "dialog .bad")
+        expect_refusal(browser, 400)
+        assert "later events wait" not in (await desktop.texts("dialog"))[0], "this connector writes a dead letter"
+        # No check can foresee the effect of a trigger.
+        sql("""create function enlarge() returns trigger language plpgsql
+                 as $$ begin new.payload = to_jsonb(repeat('x', 1500000)); return new; end $$;
+               create trigger enlarge before insert on outbox for each row execute function enlarge()""")
+        await desktop.fill("dialog [name=payload]", "2")
+        await desktop.click("Replay now")
         await desktop.shows("The event failed again, and is now dead letter 0:", "dialog .bad")
         await desktop.click("Close")
         await desktop.shows("The event first failed as letter 0:0", LETTERS)
@@ -124,7 +133,7 @@ async def check_an_oversized_dead_letter_is_explained_and_fails_again(browser, p
         assert (await desktop.texts(".tile b"))[1] == "0", "dead letters are not published events"
         await desktop.fits("letters-failed-again")
 
-        sql("delete from outbox")
+        sql("drop trigger enlarge on outbox; delete from outbox")
         await phone.open("")
         await phone.open("connector/default")
         await phone.click("Replay", f"{LETTERS} button")

@@ -116,7 +116,7 @@ async def check_redelivery_timeline_names_duplicates_failures_rejections_and_lon
         await send(sql, "é" * 250, "OrderPaid")
         sql("select received_events_fail(max(seq), 'declined') from received_events")
 
-        printed = pillion.run("timeline", "42", "--postgres", url)
+        printed = pillion.run("timeline", "42", "--postgres", url, "--console", pillion.url)
         for words in ["dev: handled after 1 failure", "dev: skipped as a duplicate", "[rejected by the outbox]"]:
             assert words in printed and "passed" not in printed, printed
         for page in pages(browser, pillion.url, pictures):

@@ -56,7 +56,9 @@ async def check_timeline_tells_an_orders_story(browser, program, pictures):
                values (gen_random_uuid(), 'order', '42', 'Expired', now() + '1 day')""")
         pillion.run("consume", "outbox.event.order", "--group", "billing", "--count", "1")
         found = events(pillion, "42")
-        assert states(found) == [
+        # A row and its dead letter can have the same time, so their order varies.
+        assert states([one for one in found if one["kind"] == "outbox"]) == [("outbox", "Added", {})]
+        assert states([one for one in found if one["kind"] != "outbox"]) == [
             ("record", "Placed", {"billing": "passed", "dev": "passed"}),
             ("record", "Charged", {"dev": "pending"}),
             ("record", "Paid", {"billing": "waiting", "dev": "failing"}),
@@ -64,9 +66,11 @@ async def check_timeline_tells_an_orders_story(browser, program, pictures):
             ("dead-letter", "Added", {}),
             ("scheduled", "Expired", {}),
         ], api(pillion, "timeline", q="42")
-        assert json.loads(pillion.run("timeline", "42", "--postgres", url, "--json"))["events"] == found
+        printed = pillion.run("timeline", "42", "--postgres", url, "--console", pillion.url, "--json")
+        assert json.loads(printed)["events"] == found
         assert events(pillion, TRACE.upper()) == found[1:3]
-        assert all(events(pillion, one["id"]) == [one] for one in found)
+        for event_id in {one["id"] for one in found}:
+            assert events(pillion, event_id) == [one for one in found if one["id"] == event_id]
         assert api(pillion, "timeline", q="4'\\")["notes"] == []
         text = pillion.run("timeline", "42")
         assert "[dead letter, open]" in text and "add --config FILE or --postgres URL" in text, text
@@ -79,8 +83,9 @@ async def check_timeline_tells_an_orders_story(browser, program, pictures):
             await sound(browser, pillion.url)
             await page.click(TRACE)
             await page.has(2, ".story li")
-        pillion.run("dead-letter", "dismiss", f"{found[4]['partition']}:{found[4]['offset']}")
-        assert events(pillion, found[4]["id"])[0]["state"] == "dismissed"
+        letter = next(one for one in found if one["kind"] == "dead-letter")
+        pillion.run("dead-letter", "dismiss", f"{letter['partition']}:{letter['offset']}")
+        assert {one["state"] for one in events(pillion, letter["id"])} == {"dismissed", None}
         pillion.run("topic", "delete", "outbox.event.other")
         assert states(events(pillion, "142")) == [("outbox", "Placed", {})]
 

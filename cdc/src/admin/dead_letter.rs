@@ -29,6 +29,7 @@ use crate::source::polling::identity;
 
 pub use self::values::{ColumnValue, ReplayValues};
 
+mod preview;
 #[cfg(test)]
 mod tests;
 mod values;

@@ -22,7 +22,7 @@ use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 
 pub(crate) use kafka::republished;
-pub(crate) use kafka::{KafkaCluster, creation::create_topic, predecessor, progress_topic};
+pub(crate) use kafka::{KafkaCluster, creation::create_topic, predecessor, progress_topic, topic_rules};
 pub use kafka::{authorship, inspection};
 
 /// Where a record was stored.

@@ -191,8 +191,8 @@ impl Router {
         }
     }
 
-    /// Whether an option names this member of an emitted message.
-    fn reads(&self, name: &str) -> bool {
+    /// Whether an option names this column, or this member of an emitted message.
+    pub(crate) fn reads(&self, name: &str) -> bool {
         let RouterOptions { event_id, event_key, event_payload, event_timestamp, route_by, span_context, .. } =
             &self.options;
         let placed = self.placements.iter().map(|placement| &placement.column);

@@ -13,6 +13,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use pillion_cdc::OnError;
 use pillion_cdc::admin::dead_letter::{DeadLetter, ReplayValues, WriteBackError};
 use pillion_cdc::admin::letters;
 use pillion_cdc::admin::letters::{Correction, Letter, LetterError, LetterState, Outcome, ReplayResult, Resolver};
@@ -129,7 +130,8 @@ fn already(state: LetterState) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, format!("this dead letter is already {}, so nothing was done", state.name()))
 }
 
-/// Handles `GET /api/dead-letter`: the values that a replay would write, and their topic.
+/// Handles `GET /api/dead-letter`: the values that a replay would write, their topic, and whether another failure
+/// would hold up the later events.
 pub(super) async fn describe(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
@@ -155,7 +157,10 @@ pub(super) async fn describe(
         "payload": if letter.message.is_some() { "content" } else { &router.event_payload },
     });
     let destination = letters::destination(config, &record, &Correction::default()).await;
-    Ok(Json(json!({ "values": values, "roles": roles, "destination": destination })))
+    // A logical message cannot be corrected, so only `stop` waits at it.
+    let failure_blocks =
+        config.on_error == OnError::Stop || config.on_error == OnError::Wait && letter.message.is_none();
+    Ok(Json(json!({ "values": values, "roles": roles, "destination": destination, "failureBlocks": failure_blocks })))
 }
 
 /// Handles `POST /api/dead-letters/replay`.

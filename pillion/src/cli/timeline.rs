@@ -9,12 +9,13 @@ use clap::Args;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_console::timeline::{Consumer, Event, Lookup, Place, Timeline};
 
-use super::cluster::ClusterFlags;
+use super::cluster::{ClusterFlags, console_address};
 use super::configured::Configured;
 use super::consume::budget_share;
 use super::duration;
 use super::flags::{ConfigurationFlags, SourceFlags};
 use super::process::{self, Kind};
+use super::status::console::{ConsoleAccess, connector_states};
 use super::text::{counted, escaped, instant, write_json};
 
 const MEMORY_BYTES_MAX: usize = 256 << 20;
@@ -47,6 +48,10 @@ pub(super) struct Arguments {
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
+    /// Address of pillion's web console (ui.listen), which knows whether a row's connector is paused or has failed
+    /// [default: ui.listen, or 127.0.0.1:9180]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = console_address)]
+    console: Option<String>,
     #[command(flatten)]
     cluster: ClusterFlags,
     #[command(flatten)]
@@ -57,8 +62,9 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let (Configured { connectors, mut subscriptions, .. }, cluster) =
+        let (Configured { connectors, mut subscriptions, process: configured, .. }, cluster) =
             Configured::read(&self.cluster, &self.source, &self.configuration)?;
+        let console = ConsoleAccess::new(self.console.as_deref(), &cluster.config, &configured);
         process::run(Kind::Tool, async {
             let client = cluster.connect().await?;
             // `pillion dev` has no file that could name its subscription.
@@ -74,13 +80,20 @@ impl Arguments {
                 search_time: self.search_time,
                 limit: self.limit.into(),
                 resume: self.resume,
-                connectors: connectors.into_iter().map(|(name, config)| (name, Arc::new(config.into()))).collect(),
+                connectors: connectors.iter().cloned().map(|(name, config)| (name, Arc::new(config.into()))).collect(),
                 is_monitor: true,
                 subscriptions: subscriptions.into_iter().map(Arc::new).collect(),
                 denied: Arc::default(),
                 without_databases: has_no_database.then_some("add --config FILE or --postgres URL"),
             };
-            let timeline = lookup.run(&client, budget_share(2).min(MEMORY_BYTES_MAX)).await?;
+            let mut timeline = lookup.run(&client, budget_share(2).min(MEMORY_BYTES_MAX)).await?;
+            if timeline.has_senders_rows()
+                && let Ok(described) = client.admin().describe_cluster().await
+            {
+                for (name, state) in connector_states(&console, &described.cluster_id, &connectors).await {
+                    timeline.set_sender_state(&name, &state);
+                }
+            }
             client.shutdown().await;
             let mut out = io::stdout().lock();
             match self.json {
@@ -129,7 +142,7 @@ fn write_event(out: &mut impl Write, event: &Event) -> io::Result<()> {
     let ids = joined(&[named("key", &event.key), named("id", &event.id), named("trace", &event.trace_id)]);
     let content = named("error:", &event.error).or(event.summary.clone());
     let consumers = event.consumers.iter().map(consumer_line);
-    let sender = named("from", &event.sender);
+    let sender = named("from", &event.sender).into_iter().chain(event.sender_remark.clone());
     for line in [ids].into_iter().chain(content).chain(sender).chain(consumers).filter(|line| !line.is_empty()) {
         writeln!(out, "  {}", escaped(&line))?;
     }

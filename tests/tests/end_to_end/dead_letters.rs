@@ -395,7 +395,23 @@ async fn a_replay_that_would_fail_is_refused_and_one_that_fails_again_names_its_
     outbox.cli("dead-letter dismiss").arg(&invalid).succeed().await?;
 
     let large = outbox.fail(2, "t", "to_jsonb(repeat('x', 1500000))").await?;
-    let (code, _, error) = outbox.tool("dead-letter replay").arg(large).output().await?;
+    for (flags, limit) in [
+        ("", "max.message.bytes"),
+        ("--dry-run", "max.message.bytes"),
+        ("--set max.row.bytes=1100000", "larger than max.row.bytes"),
+        ("--set max.request.size=1100000", "larger than max.request.size"),
+    ] {
+        let error = outbox.tool(&format!("dead-letter replay {large} {flags}")).fail().await?;
+        assert!(error.contains("would fail again") && error.contains(limit), "{error}");
+    }
+    // The connector would raise the topic's limit for this setting.
+    outbox.tool("dead-letter replay --dry-run --set max.event.bytes=2000000").arg(&large).succeed().await?;
+    let compacted =
+        "-c aggregatetype=new -c aggregateid --payload 1 --set topic.creation.default.cleanup.policy=compact";
+    let error = outbox.tool(&format!("dead-letter replay {large} {compacted}")).fail().await?;
+    assert!(error.contains("would fail again: the record has no key"), "{error}");
+
+    let (code, _, error) = outbox.tool("dead-letter replay --force").arg(large).output().await?;
     let new = place(&open_letter(&outbox.cli("dead-letter list --state open -J")).await?);
     assert!(code == 1 && error.contains(&format!("failed again, and is now dead letter {new}")), "{error}");
     Ok(())
@@ -427,7 +443,17 @@ async fn the_console_changes_only_the_letter_that_was_seen_and_reports_a_connect
 
     let shown = run.get("/api/dead-letter?connector=default&partition=0&offset=0").await?.body;
     assert_eq!(shown["values"]["isStored"], false);
-    let replayed = post("replay", "dismissed", json!({ "version": shown["values"]["version"] })).await?;
+    assert_eq!(shown["failureBlocks"], true);
+    let refused = post("replay", "dismissed", json!({ "version": shown["values"]["version"] })).await?;
+    assert!(refused.status == 400 && refused.text.contains("the record has no key"), "{}", refused.text);
+    let sql = postgres.connect().await?;
+    assert!(sql.query("TABLE outbox", &[]).await?.is_empty());
+
+    // No check can foresee the effect of a trigger.
+    let trigger = "CREATE FUNCTION drop_key() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.aggregateid = NULL; RETURN NEW; END';
+        CREATE TRIGGER drop_key BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION drop_key()";
+    sql.batch_execute(trigger).await?;
+    let replayed = post("replay", "dismissed", json!({ "key": "42" })).await?;
     assert_eq!(replayed.body["result"]["kind"], "unconfirmed", "{}", replayed.text);
     assert_eq!(post("replay", "dismissed", json!({})).await?.status, 409);
     let connector = wait_for("the failure", || async {
@@ -436,5 +462,9 @@ async fn the_console_changes_only_the_letter_that_was_seen_and_reports_a_connect
     })
     .await?;
     assert_eq!([&connector["published"], &connector["deadLetters"]], [0, 1]);
+    let id: String = sql.query_one("SELECT id::text FROM outbox", &[]).await?.get(0);
+    let timeline = run.get(&format!("/api/timeline?q={id}")).await?.body;
+    let row = timeline["events"].as_array().into_iter().flatten().find(|event| event["kind"] == "outbox");
+    assert_eq!(row.context("the timeline lacks the row")?["senderState"], "failed");
     Ok(())
 }

@@ -141,9 +141,12 @@ async fn a_dead_letter_belongs_to_the_connector_that_wrote_it() -> Result<()> {
             assert_eq!(number, count, "{name}");
         }
         assert_eq!(listed["others"], 1 - count);
+        assert_eq!(listed["othersOpen"], 1 - count);
     }
     let place = format!("{}:{}", letter["partition"], letter["offset"]);
     cli("dead-letter replay -c aggregatetype=stock").arg(place).succeed().await?;
+    let listed = http::get(&console, "/api/dead-letters?connector=orders").await?.body;
+    assert_eq!([&listed["others"], &listed["othersOpen"]], [1, 0]);
     shop.query_one("SELECT FROM stock.outbox WHERE aggregatetype = 'stock'", &[]).await?;
     Ok(())
 }

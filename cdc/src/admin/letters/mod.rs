@@ -6,6 +6,7 @@
 pub(super) mod access;
 mod copies;
 mod erasure;
+mod forecast;
 mod letter;
 mod owner;
 mod redelivery;

@@ -18,8 +18,10 @@ use pillion_client::{
 use super::redelivery::Redelivery;
 use super::results::{ReplayResult, ResultWatch};
 use super::states::{self, Entry, read_entries};
-use super::{Letter, LetterError, LetterId, LetterState, States, access, copies, scan, state_topic, transactional_id};
-use crate::admin::dead_letter::{DeadLetter, RowWriter};
+use super::{
+    Letter, LetterError, LetterId, LetterState, States, access, copies, forecast, scan, state_topic, transactional_id,
+};
+use crate::admin::dead_letter::{DeadLetter, ReplayValues, RowWriter, WriteBackError};
 use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
 use crate::router::{RouteError, TopicRoute};
@@ -249,7 +251,11 @@ impl<'a> Resolver<'a> {
         writer.expected_version.clone_from(&fix.version);
         let destination = route(config, Some(&writer), &letter, fix).await;
         if let Mode::DryRun = self.mode {
-            return check_route(config, destination, is_forced).map(|_| Outcome::WouldWrite);
+            check_route(config, destination, is_forced)?;
+            if !is_forced {
+                check_record(self.client, config, &writer, &letter, fix).await?;
+            }
+            return Ok(Outcome::WouldWrite);
         }
         if !is_forced && writer.may_be_undone().await? {
             let reason = "the outbox lacks this event's row, and the database has lost its slot or commits";
@@ -272,6 +278,9 @@ impl<'a> Resolver<'a> {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
         let destination = check_route(config, destination, is_forced)?;
+        if !is_forced {
+            check_record(self.client, config, &writer, &letter, fix).await?;
+        }
         self.watch.prepare(destination.as_deref()).await;
         let (is_replaced, attempt) =
             writer.write(&Vec::from_iter(fix.values(config).map(|(column, _)| column))).await?;
@@ -459,4 +468,23 @@ fn check_route(
         ))),
         destination => Ok(destination.and_then(Result::ok)),
     }
+}
+
+/// Refuses a row for which the connector could create no record, or whose record the topic would reject.
+async fn check_record(
+    client: &Client,
+    config: &ConnectorConfig,
+    writer: &RowWriter<'_>,
+    letter: &DeadLetter,
+    fix: &Correction,
+) -> Result<(), LetterError> {
+    let corrected = Vec::from_iter(fix.values(config).map(|(column, _)| column));
+    let Some(reason) = Box::pin(forecast::failure(client, config, writer, &corrected)).await else { return Ok(()) };
+    // The reason would be confusing if it concerned values that the user has not seen.
+    if let Some(version) = &fix.version
+        && *version != ReplayValues::of_row(config, letter).await?.version
+    {
+        return Err(WriteBackError::Changed.into());
+    }
+    Err(LetterError::Refused(format!("nothing was written, because the event would fail again: {reason}")))
 }

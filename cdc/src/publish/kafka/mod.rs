@@ -15,7 +15,7 @@ pub(crate) mod progress_topic;
 mod recreated;
 pub(crate) mod republished;
 mod topic_room;
-mod topic_rules;
+pub(crate) mod topic_rules;
 mod topics;
 mod transactional;
 

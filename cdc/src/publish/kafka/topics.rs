@@ -16,12 +16,12 @@ use super::creation::create_topic;
 use super::errors::{of_admin, of_client};
 use super::partition_counts::PartitionCounts;
 use super::topic_room::{TopicRoom, partition_limit};
-use super::topic_rules::TopicRules;
+use super::topic_rules::{TopicRules, request_refusal};
 use super::{lagging_groups, progress_topic, recreated};
 use crate::config::{TopicCreation, TopicSettings};
 use crate::handle::Connector;
 use crate::publish::PublishError;
-use crate::router::{OutboxEvent, SIZE_LIMITS};
+use crate::router::OutboxEvent;
 use crate::status::Status;
 use crate::status::unused_partitions::UnusedPartitions;
 
@@ -327,11 +327,8 @@ impl Topics {
 
     /// Why its topic will refuse this event. Remembered rules only ever let one pass: they may have been eased since.
     pub(super) async fn refusal(&mut self, event: &OutboxEvent) -> Option<String> {
-        let bytes = event.value.as_ref().map_or(0, bytes::Bytes::len);
-        if let Some(limit) = self.max_request_size.filter(|limit| bytes > *limit) {
-            return Some(format!(
-                "a record of {bytes} bytes is larger than max.request.size, which is {limit}. {SIZE_LIMITS}"
-            ));
+        if let Some(reason) = request_refusal(event, self.max_request_size) {
+            return Some(reason);
         }
         let raised = |rules: &TopicRules| self.raised_batch_bytes.filter(|bytes| rules.needs_raising(event, *bytes));
         if self.rules.get(&event.topic).is_some_and(|rules| rules.refusal(event).is_none() && raised(rules).is_none()) {

@@ -119,11 +119,12 @@ pub(in crate::api) async fn list(
             let may_claim = source.is_some() || scope.connector.is_some();
             let writer =
                 writers.iter().find(|(_, owner)| may_claim && owner.owns(source)).map(|(connector, _)| connector);
+            let is_open = state == Some(LetterState::Open);
             if scope.connector.is_some() && writer.is_none() {
                 counts.others += 1;
+                counts.others_open += u64::from(is_open);
                 return;
             }
-            let is_open = state == Some(LetterState::Open);
             counts.all += 1;
             counts.open += u64::from(is_open);
             let type_column = writer.map_or(DEFAULT_TYPE_COLUMN, |connector| &connector.config.router.event_type);
@@ -152,6 +153,7 @@ pub(in crate::api) async fn list(
         "all": counts.all,
         "open": open,
         "others": counts.others,
+        "othersOpen": warning.is_none().then_some(counts.others_open),
         "letters": Vec::from_iter(listed.iter().map(|one| &one.summary)),
         "resume": resume,
         "warning": warning,
@@ -165,6 +167,7 @@ struct Counts {
     matches: u64,
     /// The letters of other connectors than the scope's.
     others: u64,
+    others_open: u64,
 }
 
 /// The scope's connector, or else those that write to its topic and that the user may see.

@@ -26,7 +26,9 @@ pub(super) async fn add(lookup: &Lookup, client: &Client, topics: &[TopicListing
         limit: ROWS_MAX + 1,
     };
     let sought: Vec<_> = timeline.events.iter().filter_map(|event| event.sought.clone()).collect();
-    let ids: Vec<_> = timeline.events.iter().filter_map(|event| event.id.clone()).collect();
+    // A dead letter does not stand for its row, because a replay writes the row again and the connector may wait at it.
+    let records = timeline.events.iter().filter(|event| event.kind == "record");
+    let ids: Vec<_> = records.filter_map(|event| event.id.clone()).collect();
     if lookup.denied.hides(None) {
         timeline.note("Rows are not shown if an ACL denies you their topic, or if their topic is unknown.");
     }

@@ -48,6 +48,10 @@ pub struct Event {
     pub consumers: Vec<Consumer>,
     /// The name of the connector that published it, or whose table holds it, if that is known.
     pub sender: Option<String>,
+    /// For a row, the state of its sender if that is known and is not `streaming`.
+    pub sender_state: Option<String>,
+    /// That state as a sentence.
+    pub sender_remark: Option<String>,
     /// Whether the record is a copy that `outbox republish` has published.
     #[serde(skip)]
     pub(super) is_republished: bool,
@@ -145,6 +149,11 @@ impl Event {
             origin: preview.header("__dlq.errors.group").map(|group| shortened(group, 255)).zip(preview.origin()),
             ..Self::default()
         }
+    }
+
+    /// The connector whose outbox or table of scheduled events holds this row.
+    pub(super) fn holder(&self) -> Option<&str> {
+        self.sender.as_deref().filter(|_| matches!(self.kind, "outbox" | "scheduled"))
     }
 
     pub(super) fn position(&self) -> Option<Origin> {

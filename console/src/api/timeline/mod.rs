@@ -22,7 +22,7 @@ use axum::{Extension, Json};
 use pillion_broker::DeniedTopics;
 use pillion_cdc::admin::letters::States;
 use pillion_cdc::subscription::SubscriptionConfig;
-use pillion_cdc::{Connector, SourceName};
+use pillion_cdc::{Connector, SourceName, Status};
 use pillion_client::{AdminError, Client};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -35,6 +35,7 @@ use super::change::shortened;
 use super::cluster::ClusterClient;
 use super::error::{ApiError, with_causes};
 use crate::memory::Reservation;
+use crate::metrics::state_name;
 use crate::viewer::Role;
 
 /// The time for each step after the search: the groups, the databases, and the dead letters' states.
@@ -122,7 +123,20 @@ pub(super) async fn show(
     };
     // The shared client would keep refreshing the metadata of every topic.
     let client = ClusterClient::new(api.watched.clone(), memory.bytes(), 1).for_leader().await?;
-    Ok(Json(lookup.run_within(&client, &memory).await?))
+    let mut timeline = lookup.run_within(&client, &memory).await?;
+    for connector in api.watched.connectors() {
+        timeline.set_sender_state(&connector.name, shown_state(&connector.status));
+    }
+    Ok(Json(timeline))
+}
+
+/// A connector's state as `pillion status` names it.
+fn shown_state(status: &Status) -> &'static str {
+    match (status.suspended_since_ms(), status.pause()) {
+        (Some(_), _) => "paused",
+        (None, Some(_)) => "failed",
+        (None, None) => state_name(status.snapshot().state),
+    }
 }
 
 impl Lookup {
@@ -202,6 +216,20 @@ impl Lookup {
 }
 
 impl Timeline {
+    /// Whether it has a row to which [`set_sender_state`](Self::set_sender_state) can apply.
+    pub fn has_senders_rows(&self) -> bool {
+        self.events.iter().any(|event| event.holder().is_some())
+    }
+
+    /// Notes a connector's state beside its rows, unless it is streaming. `state` is named as in `pillion status`.
+    pub fn set_sender_state(&mut self, connector: &str, state: &str) {
+        let Some(remark) = wording::sender_remark(connector, state) else { return };
+        for row in self.events.iter_mut().filter(|event| event.holder() == Some(connector)) {
+            row.sender_state = Some(state.to_owned());
+            row.sender_remark = Some(remark.clone());
+        }
+    }
+
     fn note(&mut self, text: &str) {
         let text = shortened(if self.notes.len() < NOTES_MAX { text } else { "Further notes are omitted." }, 600);
         if !self.notes.contains(&text) {

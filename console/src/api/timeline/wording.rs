@@ -1,4 +1,4 @@
-//! Puts a consumer's progress with an event into plain words, which the console and the command line both show.
+//! Puts a consumer's progress and a sender's state into plain words, which the console and the command line both show.
 
 use pillion_cdc::subscription::History;
 
@@ -57,6 +57,21 @@ pub(super) fn remarks(consumer: &Consumer) -> Vec<String> {
         _ => {}
     }
     remarks
+}
+
+/// A sentence about a connector that is not streaming.
+pub(super) fn sender_remark(name: &str, state: &str) -> Option<String> {
+    let words = match state {
+        "streaming" => return None,
+        "paused" => "is paused",
+        "failed" => "has failed",
+        "starting" => "is starting",
+        "standby" => "is on standby in this process, so another process may be publishing",
+        "waiting_for_postgres" => "is waiting for PostgreSQL",
+        "waiting_for_broker" => "is waiting for the broker",
+        _ => "is not streaming",
+    };
+    Some(format!("The connector {name} {words}."))
 }
 
 fn times(count: u64) -> String {

@@ -31,7 +31,8 @@ Examples:
 
 Repeating the command is safe, and completes an interrupted replay. An event arrives after newer
 ones with its key. The command waits up to five seconds for the connector to publish a row. It
-fails if the row becomes a dead letter again, and refuses a row without a valid topic name.
+fails if the row becomes a dead letter again. It refuses a row that it knows would fail again, and
+judges that by the connector's settings, so give it those.
 
 A connector's row is inserted into its outbox again, and replaces the row with its id, from which
 truncated columns are taken. The role needs SELECT, INSERT and DELETE.
@@ -49,7 +50,7 @@ pub(super) struct Replay {
     /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
-    /// Replay a letter that was, or may have been, replayed before, or whose event is undone or has no valid topic
+    /// Replay a letter that was, or may have been, replayed before, or whose event is undone or would fail again
     #[arg(long, conflicts_with = "all")]
     force: bool,
     /// Only report what would be written

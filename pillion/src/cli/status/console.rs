@@ -196,6 +196,18 @@ pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Ove
     Some(overview)
 }
 
+/// The name and the [shown state](Connector::shown_state) of each configured connector that the console's process runs.
+pub(in crate::cli) async fn connector_states(
+    console: &ConsoleAccess,
+    cluster_id: &str,
+    configured: &[(String, ConnectorConfig)],
+) -> Vec<(String, String)> {
+    let Some(overview) = ask(console, cluster_id).await else { return Vec::new() };
+    let is_configured =
+        |one: &&Connector| configured.iter().any(|(name, config)| one.name == *name && one.may_be(config));
+    overview.connectors.iter().filter(is_configured).map(|one| (one.name.clone(), one.shown_state())).collect()
+}
+
 fn read<T: DeserializeOwned>(answer: &HttpAnswer) -> Option<T> {
     (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok())?
 }
