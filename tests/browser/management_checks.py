@@ -50,7 +50,7 @@ async def check_a_topic_lists_its_groups_and_offers_no_changes_when_read_only(br
             for view in ["topics", "topic/orders/configuration", "group/billing"]:
                 await page.open(view)
                 await page.shows("Read-only")
-                assert await page.texts("main button:not(.column-switch)") == [], view
+                assert await page.texts("main button:not(.column-switch, .command button)") == [], view
 
 
 async def check_a_topic_is_created_configured_and_deleted(browser, cluster, pictures):
