@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ mod flow;
 mod gap;
 pub(crate) mod ignored_messages;
 mod lineage;
+mod measurement;
 mod schedule;
 mod stream;
 mod table_restore;
@@ -62,10 +64,10 @@ pub struct Snapshot {
     pub confirmed_lsn: Lsn,
     /// The server's position when it was last asked.
     pub server_lsn: Lsn,
-    /// Bytes of log between the two; 0 before the first confirmation.
-    pub lag_bytes: u64,
-    /// Bytes of log that the server keeps for the slot, as of a few seconds ago.
-    pub retained_bytes: u64,
+    /// Bytes of log between the two; 0 before the first confirmation. `None` while the server is not being measured.
+    pub lag_bytes: Option<u64>,
+    /// Bytes of log that the server keeps for the slot, as of a few seconds ago. `None` while the server is not being measured.
+    pub retained_bytes: Option<u64>,
     /// Rows published: committed, where delivery is exactly once. Rows repeated after a restart count again.
     /// Dead letters and skipped rows do not count.
     pub rows_published: u64,
@@ -100,8 +102,14 @@ impl Snapshot {
 
     /// How far behind publishing is at `now_ms` (milliseconds since the Unix epoch), in milliseconds: the time since
     /// [`pending_commit_time_ms`](Self::pending_commit_time_ms); 0 when there is none.
-    pub fn lag_ms(&self, now_ms: i64) -> i64 {
-        if self.pending_commit_time_ms == 0 { 0 } else { (now_ms - self.pending_commit_time_ms).max(0) }
+    ///
+    /// A change that is known to wait keeps ageing during an outage. That none waits is known only while the server is
+    /// being measured, so the result is otherwise `None`.
+    pub fn lag_ms(&self, now_ms: i64) -> Option<i64> {
+        match self.pending_commit_time_ms {
+            0 => self.lag_bytes.map(|_| 0),
+            commit_time_ms => Some((now_ms - commit_time_ms).max(0)),
+        }
     }
 }
 
@@ -127,6 +135,8 @@ struct Shared {
     confirmed_lsn: AtomicU64,
     server_lsn: AtomicU64,
     retained_bytes: AtomicU64,
+    /// The time of the last reading of the slot, unless a later one has failed.
+    slot_read_at: Mutex<Option<Instant>>,
     rows_published: AtomicU64,
     transactions: AtomicU64,
     commits: AtomicU64,
@@ -187,12 +197,14 @@ impl Status {
             0 if state != State::Standby => shared.source.lagging_since_ms().unwrap_or(0),
             received => received,
         };
+        let reading_age = shared.slot_read_at.lock().map(|time| time.elapsed());
+        let is_measured = measurement::is_current(state, reading_age);
         Snapshot {
             state,
             confirmed_lsn,
             server_lsn,
-            lag_bytes,
-            retained_bytes: shared.retained_bytes.load(Ordering::Relaxed),
+            lag_bytes: is_measured.then_some(lag_bytes),
+            retained_bytes: is_measured.then(|| shared.retained_bytes.load(Ordering::Relaxed)),
             rows_published: shared.rows_published.load(Ordering::Relaxed),
             transactions: shared.transactions.load(Ordering::Relaxed),
             commits: shared.commits.load(Ordering::Relaxed),
@@ -326,7 +338,7 @@ impl Status {
         self.lineage().set(Lineage::Unchecked);
         self.set_pending(0);
         self.source().clear();
-        self.set_retained(0);
+        self.forget_slot_reading();
         self.set_schedule(Vec::new());
         self.set_caught_up(false);
     }
@@ -374,6 +386,11 @@ impl Status {
 
     pub(crate) fn set_retained(&self, bytes: u64) {
         self.shared.retained_bytes.store(bytes, Ordering::Relaxed);
+        *self.shared.slot_read_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn forget_slot_reading(&self) {
+        *self.shared.slot_read_at.lock() = None;
     }
 
     pub(crate) fn add_session(&self) {

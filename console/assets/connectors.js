@@ -5,7 +5,7 @@ import { withCode } from "./command.js";
 import { deadLetters } from "./deadletters.js";
 import { button, openForm, readOnly } from "./dialog.js";
 import { Table, Tiles, breakable, facts, h, heading, link, nameLink, setChildren, setText } from "./dom.js";
-import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
+import { bytes, count, lagTime, rate, retainedWal, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
 import { pagedList, pagedTable } from "./paging.js";
 import { Refusal, fetchJson, refresh } from "./server.js";
@@ -50,7 +50,7 @@ export function connector(name, settings) {
     if (state !== healthRead.state || performance.now() - healthRead.atMs > HEALTH_MAX_AGE_MS) {
       health = (await fetchJson("api/connector", { name })).health;
       healthRead = { atMs: performance.now(), state };
-      if (!seen.isPolling) tiles.set("Retained WAL", bytes(seen.retainedBytes), limit(health.slot));
+      if (!seen.isPolling) tiles.set("Retained WAL", retainedWal(seen), limit(health.slot));
     }
     setChildren(parts, sections({ ...seen, health }));
   }
@@ -79,10 +79,9 @@ export function connector(name, settings) {
     setChildren(notice, withCode(problem ?? ""));
     tiles.set("State", state, seen.paused ? several(seen.paused.attempts, "failed attempt") : "", kind);
     tiles.set("Published", count(seen.published), "since startup");
-    // A connector that is not streaming receives nothing, so it cannot know the age of the oldest unpublished row.
-    tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : seen.state === "streaming" ? "0 s" : "–",
-      !seen.isPolling ? `${bytes(seen.lagBytes)} of WAL` : waiting == null ? "" : `${several(waiting, "row")} waiting`);
-    tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
+    const unconfirmed = seen.lagBytes == null ? "" : `${bytes(seen.lagBytes)} of WAL`;
+    tiles.set("Lag", lagTime(seen.lagMs), !seen.isPolling ? unconfirmed : waiting == null ? "" : `${several(waiting, "row")} waiting`);
+    tiles.set("Retained WAL", retainedWal(seen), seen.isPolling ? "polling mode" : limit(health?.slot));
     tiles.set("Dead letters", count(seen.openDeadLetters), seen.skipped ? `open; ${count(seen.skipped)} skipped` : "open", seen.openDeadLetters ? "warn" : "");
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
     own.push({ atMs: Date.now(), ...seen });
@@ -168,7 +167,7 @@ function sections(seen) {
     : health.slot
     ? facts([
       ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? withCode("lost; run `pillion doctor` for the recovery steps") : health.slot.walStatus],
-      ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(seen.retainedBytes)}, ${limit(health.slot)}`],
+      ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(seen.retainedBytes ?? health.slot.retainedBytes)}, ${limit(health.slot)}`],
     ])
     : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. `, withCode("Run `pillion doctor` for the fix."));
   const tables = health.tables.length

@@ -58,7 +58,7 @@ function typeTable() {
 // The types of all subscriptions, for the rows of `typesByName`.
 export function handlerTable() {
   const handler = ({ service, state }) => ({ handled: [service], "no-worker": [`${service} (no worker)`] })[state] ?? [];
-  const handlers = ({ services }) => services.flatMap(handler).join(", ") || "–";
+  const handlers = ({ services, isComplete }) => services.flatMap(handler).join(", ") || (isComplete ? "–" : "unknown");
   const table = new Table([
     { title: "Event type", node: typeName },
     { title: "Handled by", text: handlers },
@@ -68,9 +68,17 @@ export function handlerTable() {
   return pagedTable(table, "Search event types", (row) => row.name);
 }
 
+/**
+ * The names of the subscriptions whose tables cannot be read, so that their types are unknown.
+ * @param {{name: string, pending: number | null}[]} subscriptions
+ * @returns {string[]}
+ */
+export const unreadSubscriptions = (subscriptions) => subscriptions.filter((one) => one.pending == null).map((one) => one.name);
+
 export function typesByName(subscriptions) {
+  const isComplete = unreadSubscriptions(subscriptions).length === 0;
   const all = subscriptions.flatMap(({ name, types = [] }) => types.map((type) => ({ ...type, service: name })));
-  const rows = [...Map.groupBy(all, (type) => type.name)].map(([name, services]) => ({ name, services }));
+  const rows = [...Map.groupBy(all, (type) => type.name)].map(([name, services]) => ({ name, services, isComplete }));
   return rows.sort((one, other) => one.name.localeCompare(other.name));
 }
 

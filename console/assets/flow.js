@@ -2,7 +2,7 @@
 
 import { button } from "./dialog.js";
 import { h, href, keyedList, nameLink, setChildren, setText, svg } from "./dom.js";
-import { handlerTable, typesByName } from "./eventtypes.js";
+import { handlerTable, typesByName, unreadSubscriptions } from "./eventtypes.js";
 import { flowGraph } from "./flowgraph.js";
 import { fetchJson } from "./server.js";
 
@@ -20,7 +20,8 @@ export function flowPicture(onGroups) {
   const note = h("p", { class: "soft" });
   const handlers = handlerTable();
   const typesTitle = h("summary");
-  const types = h("details", { class: "types", hidden: true }, typesTitle, handlers.element);
+  const missing = h("p", { class: "notice", hidden: true });
+  const types = h("details", { class: "types", hidden: true }, typesTitle, missing, handlers.element);
   const element = h("section", { class: "card flow", "aria-label": "Flow of events", hidden: true }, picture, note, types);
   const latest = { flow: null, seen: null, error: null, lines: [] };
   let isExpanded = false;
@@ -55,6 +56,9 @@ export function flowPicture(onGroups) {
     types.hidden = rows.length === 0;
     const isPartial = subscriptions.some((one) => one.hasMoreTypes);
     setText(typesTitle, isPartial ? "Event types (each subscription's page lists more)" : "Event types");
+    const unread = unreadSubscriptions(subscriptions);
+    missing.hidden = unread.length === 0;
+    setText(missing, `Subscriptions whose tables cannot be read are missing here: ${unread.join(", ")}.`);
     handlers.update(rows);
   }
 

@@ -29,6 +29,20 @@ export function duration(seconds) {
   return `${Math.floor(seconds / 86400)} d ${Math.floor((seconds % 86400) / 3600)} h`;
 }
 
+/**
+ * A connector's lag in time.
+ * @param {number | null} ms It is null while the lag is unknown.
+ * @returns {string}
+ */
+export const lagTime = (ms) => (ms == null ? "unknown" : ms === 0 ? "0 s" : duration(ms / 1000));
+
+/**
+ * The WAL that a connector's slot retains.
+ * @param {{isPolling: boolean, retainedBytes: number | null}} connector
+ * @returns {string}
+ */
+export const retainedWal = ({ isPolling, retainedBytes }) => (isPolling ? "none" : retainedBytes == null ? "unknown" : bytes(retainedBytes));
+
 const pad = (value, width = 2) => String(value).padStart(width, "0");
 
 export function time(ms) {

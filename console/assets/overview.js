@@ -3,7 +3,7 @@
 import { Chart, rates } from "./chart.js";
 import { Table, Tiles, h, heading, leaderLink, link, nameLink, setChildren, tag } from "./dom.js";
 import { flowPicture } from "./flow.js";
-import { between, bytes, count, duration, quantile, rate, several, stateOf, subscriptionOfGroup } from "./format.js";
+import { between, bytes, count, duration, lagTime, quantile, rate, retainedWal, several, stateOf, subscriptionOfGroup } from "./format.js";
 import { isAbandoned } from "./groups.js";
 import { problemList } from "./problems.js";
 import { fetchJson } from "./server.js";
@@ -13,7 +13,8 @@ const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Dis
 const GROUPS_MAX = 8;
 
 const section = (title, ...content) => h("section", { class: "spaced", "aria-label": title, hidden: true }, h("h2", {}, title), ...content);
-const sum = (values) => values.reduce((total, value) => total + value, 0);
+// A total is unknown if one of its parts is.
+const sum = (values) => (values.includes(null) ? null : values.reduce((total, value) => total + value, 0));
 
 export function overview() {
   const tiles = new Tiles(titles);
@@ -111,8 +112,8 @@ export function connectorTable() {
       if (cell.textContent !== text) cell.replaceChildren(tag(text, kind));
     } },
     { title: "Published", class: "number optional", text: (one) => count(one.published) },
-    { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
-    { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
+    { title: "Lag", class: "number nowrap", text: (one) => lagTime(one.lagMs) },
+    { title: "Retained WAL", class: "number nowrap optional", text: retainedWal },
     { title: "Dead letters", class: "number", text: (one) => count(one.openDeadLetters) },
   ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --help"), " shows how to start one."] });
 }

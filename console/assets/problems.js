@@ -19,19 +19,21 @@ function subjectText({ kind, name }) {
 export function problemList() {
   const folds = h("div");
   const none = h("p", { class: "notice fine", hidden: true }, "No problems.");
+  const checking = h("p", { class: "notice", hidden: true }, "Pillion has just started, and is still checking for problems.");
   const more = button("", () => element.classList.add("all"), "quiet");
   more.hidden = true;
-  const element = h("section", { class: "problems", "aria-label": "Problems" }, none, folds, more);
+  const element = h("section", { class: "problems", "aria-label": "Problems" }, none, checking, folds, more);
   const show = keyedList(folds, fold);
 
-  function update({ problems, settings, allowEventActions, user }) {
+  function update({ problems, isChecking, settings, allowEventActions, user }) {
     const rights = { allowWrites: settings.allowWrites && (!user || user.isAdministrator), allowEventActions };
     const byKind = Map.groupBy(problems, (one) => `${one.severity} ${one.code}`);
     const kinds = [...byKind].map(([key, members], index) => ({ key, members, rights, isAlone: problems.length === 1, isExtra: index >= KINDS_SHOWN }));
     show(kinds);
     const extra = kinds.slice(KINDS_SHOWN).flatMap((kind) => kind.members);
     const critical = extra.filter((one) => one.severity === "critical").length;
-    none.hidden = problems.length > 0;
+    none.hidden = problems.length > 0 || isChecking;
+    checking.hidden = problems.length > 0 || !isChecking;
     more.hidden = extra.length === 0;
     setText(more, `Show ${several(extra.length, "more problem")}${critical ? ` (${critical} critical)` : ""}`);
   }

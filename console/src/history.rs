@@ -103,14 +103,14 @@ pub(crate) fn produced_records(broker: &BrokerObserver) -> u64 {
     records
 }
 
-/// A connector at one moment.
+/// A connector at one moment. A figure that was not being measured is `None`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ConnectorSample {
     pub(crate) published: u64,
-    pub(crate) lag_bytes: u64,
-    pub(crate) lag_ms: i64,
-    pub(crate) retained_bytes: u64,
+    pub(crate) lag_bytes: Option<u64>,
+    pub(crate) lag_ms: Option<i64>,
+    pub(crate) retained_bytes: Option<u64>,
 }
 
 /// The samples, oldest first.

@@ -181,11 +181,11 @@ mod tests {
         (1..=10_000).for_each(|step| source.expect(step * 10, step as i64));
         assert!(source.waits.lock().samples.len() <= SAMPLES_MAX);
         source.open(Lsn::new(5), Lsn::new(100_000));
-        assert_eq!(status.snapshot().lag_ms(20_001), 20_000, "a new session does not reset it");
+        assert_eq!(status.snapshot().lag_ms(20_001), Some(20_000), "a new session does not reset it");
         source.receive(Lsn::new(99_990));
-        assert_eq!(status.snapshot().lag_ms(20_001), 10_001);
+        assert_eq!(status.snapshot().lag_ms(20_001), Some(10_001));
         source.receive(Lsn::new(100_000));
-        assert_eq!(status.snapshot().lag_ms(20_001), 0);
+        assert_eq!(status.snapshot().pending_commit_time_ms, 0);
     }
 
     #[test]

@@ -164,7 +164,8 @@ async fn the_log_that_the_slot_holds_back_is_told_while_there_is_no_broker() -> 
     crate::until("the slot", || status.snapshot().state == pillion_cdc::State::WaitingForBroker).await;
     let busy = "CREATE TABLE busy AS SELECT repeat('x', 500) FROM generate_series(1, 4000)";
     server.connect().await?.batch_execute(busy).await?;
-    crate::until("the lag", || status.snapshot().lag_bytes.min(status.snapshot().retained_bytes) > 2_000_000).await;
+    crate::until("the lag", || status.snapshot().lag_bytes.min(status.snapshot().retained_bytes) > Some(2_000_000))
+        .await;
     cancelled.cancel();
     Ok(task.await??)
 }

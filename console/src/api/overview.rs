@@ -32,6 +32,8 @@ pub(super) async fn overview(
     // A name is in memory twice, and a third time escaped.
     let (watched, group_bytes) = (api.watched.clone(), memory.bytes() / 16);
     let is_monitor = watched.permits(Role::Monitor);
+    // Read before the list, so that an incomplete list is never reported as complete.
+    let is_checking = crate::problems::is_warming_up(&watched);
     let looked = memory.run_blocking(move || {
         let broker = watched.broker().filter(|_| is_monitor).and_then(|broker| {
             let mut seen = broker_json(&broker.snapshot(TOTALS)?, &first_groups(&broker, GROUPS_MAX, group_bytes));
@@ -56,6 +58,7 @@ pub(super) async fn overview(
         "nowMs": now_ms(),
         "readiness": readiness,
         "problems": problems,
+        "isChecking": is_checking,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "allowEventActions": caller.may_act_on_events && watched.permits(Role::Operator),
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),

@@ -110,7 +110,7 @@ fn summary(
         postponed: queue.map(|queue| queue.postponed),
         discarded: queue.map(|queue| queue.discarded),
         in_topics: snapshot.backlog_in_topics(),
-        oldest_age_ms: snapshot.oldest_unhandled().map(|age| age.as_millis() as u64),
+        oldest_age_ms: queue.and(snapshot.oldest_unhandled()).map(|age| age.as_millis() as u64),
         types: types.iter().take(types_max).cloned().collect(),
         has_more_types: types.len() > types_max,
         problems: stopped.into_iter().chain(failing).collect(),

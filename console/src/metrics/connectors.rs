@@ -56,7 +56,8 @@ pub(super) fn write(exposition: &mut Exposition, connectors: &[WatchedConnector]
         }
     };
     counters(&mut each);
-    gauges(&mut each);
+    timestamps(&mut each);
+    measurements(exposition, &seen);
     failures(exposition, connectors);
 }
 
@@ -85,10 +86,22 @@ fn counters(each: &mut Each<'_>) {
     each(declared::CONNECTOR_SESSIONS_TOTAL, |seen| seen.sessions as f64);
 }
 
-fn gauges(each: &mut Each<'_>) {
-    each(declared::CONNECTOR_LAG_BYTES, |seen| seen.lag_bytes as f64);
-    each(declared::CONNECTOR_LAG_SECONDS, |seen| seen.lag_ms(now_ms()) as f64 / 1000.0);
-    each(declared::CONNECTOR_RETAINED_WAL_BYTES, |seen| seen.retained_bytes as f64);
+/// A connector has these series only while the figures are known.
+fn measurements(exposition: &mut Exposition, seen: &[(&str, Snapshot)]) {
+    let mut each = |metric, value: fn(&Snapshot) -> Option<f64>| {
+        let mut family = exposition.family(metric);
+        for (connector, snapshot) in seen {
+            if let Some(value) = value(snapshot) {
+                family.series(&[("connector", connector)], value);
+            }
+        }
+    };
+    each(declared::CONNECTOR_LAG_BYTES, |seen| seen.lag_bytes.map(|bytes| bytes as f64));
+    each(declared::CONNECTOR_LAG_SECONDS, |seen| seen.lag_ms(now_ms()).map(|ms| ms as f64 / 1000.0));
+    each(declared::CONNECTOR_RETAINED_WAL_BYTES, |seen| seen.retained_bytes.map(|bytes| bytes as f64));
+}
+
+fn timestamps(each: &mut Each<'_>) {
     each(declared::CONNECTOR_LAST_COMMIT_TIMESTAMP_SECONDS, |seen| seen.last_commit_time_ms as f64 / 1000.0);
     each(declared::CONNECTOR_LAST_ERROR_TIMESTAMP_SECONDS, |seen| seen.last_error_time_ms as f64 / 1000.0);
 }

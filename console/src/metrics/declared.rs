@@ -63,9 +63,9 @@ metrics! {
         CONNECTOR_FAILURES_TOTAL = Counter "pillion_connector_failures_total" [connector]
             "Fatal errors of the connector, including failed retries.";
         CONNECTOR_LAG_BYTES = Gauge "pillion_connector_lag_bytes" [connector]
-            "Bytes of WAL between the slot's confirmed LSN and the server's current LSN.";
+            "Bytes of WAL between the slot's confirmed LSN and the server's current LSN. Absent while it is unknown.";
         CONNECTOR_LAG_SECONDS = Gauge "pillion_connector_lag_seconds" [connector]
-            "Age of the oldest unpublished change, or 0. It includes changes that PostgreSQL has not sent yet.";
+            "Age of the oldest unpublished change, or 0. It includes changes that PostgreSQL has not sent yet. Absent while it is unknown.";
         CONNECTOR_LAST_COMMIT_TIMESTAMP_SECONDS = Gauge "pillion_connector_last_commit_timestamp_seconds" [connector]
             "Commit time of the last published PostgreSQL transaction, or 0.";
         CONNECTOR_LAST_ERROR_TIMESTAMP_SECONDS = Gauge "pillion_connector_last_error_timestamp_seconds" [connector]
@@ -79,7 +79,7 @@ metrics! {
         CONNECTOR_PUBLISHED_EVENTS_TOTAL = Counter "pillion_connector_published_events_total" [connector]
             "Events published. Events that are repeated after a restart are counted again.";
         CONNECTOR_RETAINED_WAL_BYTES = Gauge "pillion_connector_retained_wal_bytes" [connector]
-            "Bytes of WAL that PostgreSQL retains for the replication slot.";
+            "Bytes of WAL that PostgreSQL retains for the replication slot. Absent while it is unknown.";
         CONNECTOR_SESSIONS_TOTAL = Counter "pillion_connector_sessions_total" [connector]
             "PostgreSQL sessions. Each one after the first is a reconnection.";
         CONNECTOR_SKIPPED_EVENTS_TOTAL = Counter "pillion_connector_skipped_events_total" [connector]

@@ -23,6 +23,7 @@ mod problem;
 mod service_groups;
 mod subscriptions;
 mod timers;
+mod warm_up;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -39,6 +40,7 @@ pub(crate) use problem::age;
 pub use problem::{Problem, Severity, Subject};
 pub use subscriptions::is_for_outbox_events;
 
+use self::warm_up::WarmUp;
 use crate::viewer::{Role, Viewer};
 use crate::watched::Watched;
 
@@ -62,6 +64,7 @@ pub(crate) struct Checks {
     reported: Mutex<BTreeMap<&'static str, Vec<Problem>>>,
     /// The time of the last check, if it found nothing critical.
     passed_at: Mutex<Option<Instant>>,
+    warm_up: Mutex<WarmUp>,
 }
 
 /// Replaces the problems that the slow check `source` has found.
@@ -111,11 +114,17 @@ pub(crate) fn has_passed(watched: &Watched) -> bool {
     watched.checks().passed_at.lock().is_some_and(|time| time.elapsed() < VERDICT_AGE_MAX)
 }
 
+/// Whether the process has started so recently that the list may lack a problem from before the start.
+pub(crate) fn is_warming_up(watched: &Watched) -> bool {
+    *watched.checks().warm_up.lock() != WarmUp::Ended
+}
+
 /// Every problem, the critical ones first. The viewer decides only whether a detail quotes users' data. It may block.
 pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
     let (checks, is_starting, now_ms) = (watched.checks(), watched.is_starting(), now_ms());
     // Held throughout, so that an older reading never follows a newer one.
     let mut delays = checks.delays.lock();
+    let has_unread_table = watched.subscriptions().iter().any(subscriptions::is_unread);
     let mut conditions = broker::check(&watched.seen_by(Viewer::Unrestricted));
     let ledger = watched.broker().map(|broker| broker.losses());
     conditions.extend(ledger.iter().flatten().map(|loss| of_loss(loss, now_ms)));
@@ -131,6 +140,10 @@ pub(crate) fn list(watched: &Watched, now: Instant) -> Vec<Problem> {
     conditions.extend(letters::check(watched, now_ms));
     conditions.extend(checks.reported.lock().values().flatten().cloned());
     let mut problems = delays.apply(conditions, now);
+    if !is_starting {
+        let mut warm_up = checks.warm_up.lock();
+        *warm_up = warm_up.after_check(has_unread_table || delays.is_undecided(), now);
+    }
     groups::hide_explained(&mut problems);
     problems.sort_by(|one, other| (one.severity, &one.code).cmp(&(other.severity, &other.code)));
     let has_passed = !is_starting && problems.iter().all(|problem| problem.severity != Severity::Critical);

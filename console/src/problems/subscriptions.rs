@@ -90,6 +90,12 @@ pub(super) fn check(
     problems
 }
 
+/// Whether it delivers, but has not read its table yet, so that its events cannot be judged.
+pub(super) fn is_unread(subscription: &WatchedSubscription) -> bool {
+    let seen = subscription.status.snapshot();
+    matches!(seen.state, SubscriptionState::Delivering | SubscriptionState::Full) && seen.queue.is_none()
+}
+
 /// Keys and types are users' data, so only some viewers see them.
 fn table_full(subject: &Subject, queue: &Queue, seen: &SubscriptionSnapshot, shows_keys: bool) -> Option<Problem> {
     let filling = queue.filling.as_ref()?;

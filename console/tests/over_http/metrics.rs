@@ -162,3 +162,18 @@ async fn kafka_exporters_series_have_their_own_path_and_come_only_from_a_leader(
     let [of_member] = crate::replica_set::of_joining_member(["/metrics/kafka"]).await;
     assert_eq!((of_member.status, of_member.body.as_str()), (200, ""));
 }
+
+#[tokio::test]
+async fn a_process_that_has_measured_nothing_reports_no_figures_and_is_still_checking() {
+    let console = crate::scene::console(&[]).await;
+    console.watched().connector_started(connector("shop"));
+    let overview = crate::scene::get(&console, "/api/overview").await.json();
+    assert_eq!(overview["isChecking"], true);
+    for figure in ["lagBytes", "lagMs", "retainedBytes"] {
+        assert_eq!(overview["connectors"][0].get(figure), Some(&serde_json::Value::Null), "{figure}");
+    }
+    let families = parse(&crate::scene::get(&console, "/metrics").await.body);
+    for name in ["lag_bytes", "lag_seconds", "retained_wal_bytes"] {
+        assert!(families[&format!("pillion_connector_{name}")].series.is_empty(), "{name}");
+    }
+}

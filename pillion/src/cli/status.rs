@@ -19,18 +19,21 @@ mod screen;
 mod subscriptions;
 
 use std::io::{IsTerminal, Write};
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use futures_util::future::{Either, select};
 use pillion_client::Client;
-use pillion_console::problems::codes;
+use pillion_console::problems::{Problem, codes};
 use tokio_util::sync::CancellationToken;
 
+use self::condition::Probing;
 use self::console::ConsoleAccess;
 use self::look::Look;
 use self::rates::Rates;
-use super::cluster::{ClusterFlags, console_address};
+use super::cluster::{Cluster, ClusterFlags, console_address};
 use super::configured::Configured;
 use super::duration;
 use super::flags::{ConfigurationFlags, SourceFlags};
@@ -78,6 +81,8 @@ pub(super) struct Arguments {
 
 /// How long the first two looks are apart.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);
+/// The search for the cause begins when connecting has taken this long, so that both waits overlap.
+const SLOW_CONNECTION: Duration = Duration::from_secs(1);
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
@@ -87,26 +92,43 @@ impl Arguments {
         let console = ConsoleAccess::new(self.console.as_deref(), &cluster.config, &configured.process);
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
-            let shown = match cluster.connect().await {
-                Ok(client) => {
-                    let shown = self.show(&client, &configured, &console, &stop).await;
-                    client.shutdown().await;
-                    shown
-                }
-                Err(error) => Err(error),
+            let client = match self.connect(&cluster, &configured).await {
+                Ok(client) => client,
+                Err((error, found)) => return explain(error, &found),
             };
-            if shown.as_ref().is_err_and(|error| !error.is::<std::io::Error>()) {
-                let found = problems::all(&configured, None, true).await;
-                problems::write(&mut std::io::stderr(), &found)?;
-                // The usual error would advise starting a second pillion.
-                if found.iter().any(|problem| problem.code == codes::DIRECTORY_EMPTY.name) {
-                    anyhow::bail!(
-                        "pillion is running, but its broker is not available until the problem above has ended"
-                    );
+            let shown = self.show(&client, &configured, &console, &stop).await;
+            client.shutdown().await;
+            match shown {
+                Err(error) if !error.is::<std::io::Error>() => {
+                    explain(error, &problems::all(&configured, None, self.probing(true)).await)
                 }
+                shown => shown,
             }
-            shown
         })
+    }
+
+    fn probing(&self, may_peek: bool) -> Probing {
+        Probing { may_peek, timeout: self.cluster.timeout() }
+    }
+
+    /// An error comes with the problems that can be found without the cluster.
+    async fn connect(
+        &self,
+        cluster: &Cluster,
+        configured: &Configured,
+    ) -> Result<Client, (anyhow::Error, Vec<Problem>)> {
+        let mut connecting = pin!(cluster.connect());
+        // A process that the command waits for may be starting, and must find its slots free.
+        let diagnosis = pin!(problems::all(configured, None, self.probing(!cluster.retries)));
+        let first = match tokio::time::timeout(SLOW_CONNECTION, &mut connecting).await {
+            Ok(connected) => Either::Left((connected, diagnosis)),
+            Err(_) => select(connecting, diagnosis).await,
+        };
+        match first {
+            Either::Left((Ok(client), _)) => Ok(client),
+            Either::Left((Err(error), diagnosis)) => Err((error, diagnosis.await)),
+            Either::Right((found, connecting)) => connecting.await.map_err(|error| (error, found)),
+        }
     }
 
     async fn show(
@@ -116,8 +138,8 @@ impl Arguments {
         console: &ConsoleAccess,
         stop: &CancellationToken,
     ) -> Result<()> {
-        let connectors = &configured.connectors;
-        let mut before = Look::take(client, connectors, console).await?;
+        // The first look is only the baseline of the rates, so it reads no database.
+        let mut before = Look::take(client, Vec::new(), console).await?;
         super::cluster::note_restriction(client, "topics and groups").await;
         let mut interval = FIRST_INTERVAL;
         loop {
@@ -125,11 +147,16 @@ impl Arguments {
                 () = stop.cancelled() => return Ok(()),
                 () = tokio::time::sleep(interval) => {}
             }
+            // The databases come first, so that waiting for one does not make the other figures old.
+            let looking = async {
+                let connectors = before.read_connectors(&configured.connectors, self.cluster.timeout()).await?;
+                Look::take(client, connectors, console).await
+            };
             let mut now = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                look = Look::take(client, connectors, console) => look?,
+                look = looking => look?,
             };
-            now.problems = problems::all(configured, Some(&now), !self.watch).await;
+            now.problems = problems::all(configured, Some(&now), self.probing(!self.watch)).await;
             self.write(&now, &Rates::between(&before, &now))?;
             if !self.watch {
                 return Ok(());
@@ -156,4 +183,14 @@ impl Arguments {
         stdout.write_all(&text)?;
         Ok(stdout.flush()?)
     }
+}
+
+/// Prints the problems that may have caused `error`, and fails.
+fn explain(error: anyhow::Error, found: &[Problem]) -> Result<()> {
+    problems::write(&mut std::io::stderr(), found)?;
+    // The usual error would advise starting a second pillion.
+    if found.iter().any(|problem| problem.code == codes::DIRECTORY_EMPTY.name) {
+        anyhow::bail!("pillion is running, but its broker is not available until the problem above has ended");
+    }
+    Err(error)
 }

@@ -38,6 +38,7 @@ mod looking_after;
 mod managed_kafka;
 mod migrations;
 mod minimal_saga;
+mod outages;
 mod outbox_examples;
 mod paused;
 mod problem_outputs;

@@ -122,8 +122,8 @@ async fn a_table_that_is_full_of_bytes_names_its_keys_and_the_backlog_in_the_top
     let (_, status, _) = scene.configured("status", &[]).set(&listen).output().await?;
     let row = Vec::from_iter(status.lines().find(|line| line.starts_with("billing")).unwrap().split_whitespace());
     assert_eq!(
-        (&row[..5], row[5], &row[row.len() - 3..]),
-        (&["billing", "full", "4", "4", "0"][..], "1h", &["2", "none", "running"][..]),
+        (&row[..7], row[7], &row[row.len() - 3..]),
+        (&["billing", "full,", "no", "worker", "4", "4", "0"][..], "1h", &["2", "none", "running"][..]),
         "{status}"
     );
 

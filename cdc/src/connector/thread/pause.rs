@@ -128,9 +128,15 @@ pub(super) async fn refresh_slot_status(connector: &Connector) {
         let control = Control::connect(&connector.postgres).await?;
         Ok::<_, ControlError>((control.server_lsn().await?, slot_state(&control, &connector.slot).await?))
     };
-    let Ok(Ok((server, slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await else { return };
+    let Ok(Ok((server, slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await else {
+        connector.status.forget_slot_reading();
+        return;
+    };
     connector.status.set_slot_lost(slot.as_ref().is_none_or(|slot| slot.wal_status.as_deref() == Some("lost")));
-    let Some(slot) = slot else { return };
+    let Some(slot) = slot else {
+        connector.status.forget_slot_reading();
+        return;
+    };
     connector.status.set_confirmed(slot.confirmed_flush);
     connector.status.set_server_lsn(server);
     connector.status.source().receive(slot.confirmed_flush);

@@ -1,6 +1,9 @@
 //! Whether a connector or a subscription runs, and why not. The sources are the process's console, the failures in its
 //! data directory, and the database, in that order.
 
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
 use pillion_cdc::admin::doctor::activity::{Activity, activity, blocking_row};
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
@@ -9,7 +12,7 @@ use pillion_console::problems::codes::{NOT_RUNNING, RESTORE_ON_HOLD, SLOT_TAKEN,
 use pillion_console::problems::{Problem, Subject};
 
 use super::console::{self, ConsoleAccess, Overview};
-use super::look::Look;
+use super::look::{CONCURRENT_READS_MAX, Look};
 use crate::backups::restored::Restored;
 use crate::cli::configured::Configured;
 use crate::cli::duration;
@@ -94,22 +97,21 @@ pub(in crate::cli) async fn runs_connector(
     overview.is_some_and(|it| it.connectors.iter().any(|connector| connector.name == name))
 }
 
+/// The limits on reading a connector's state from its database.
+#[derive(Clone, Copy)]
+pub(super) struct Probing {
+    /// See [`without_console`].
+    pub(super) may_peek: bool,
+    pub(super) timeout: Duration,
+}
+
 /// A problem for each connector and subscription that may not run, unless the console of `look` reports on it.
-pub(super) async fn problems(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
-    let (console, mut problems) = (look.and_then(|look| look.console.as_ref()), Vec::new());
-    for (name, config) in &configured.connectors {
-        // A look may have found that a URL alone means a table connector.
-        let found = look.iter().flat_map(|look| &look.connectors).find(|it| it.name == *name);
-        let config = found.map_or(config, |it| &it.config);
-        let known = look.and_then(|look| look.in_console(name, config));
-        if known.is_none_or(|it| it.state == "standby")
-            && let Some(Err(problem)) = without_console(name, config, &configured.process, may_peek).await
-            // A standby watches the connector that works.
-            && (known.is_none() || ![STATE_UNKNOWN.name, SLOT_TAKEN.name].contains(&&*problem.code))
-        {
-            problems.push(problem);
-        }
-    }
+pub(super) async fn problems(configured: &Configured, look: Option<&Look>, probing: Probing) -> Vec<Problem> {
+    let console = look.and_then(|look| look.console.as_ref());
+    let checks = stream::iter(&configured.connectors)
+        .map(|(name, config)| of_connector(name, config, &configured.process, look, probing));
+    let found: Vec<Option<Problem>> = checks.buffered(CONCURRENT_READS_MAX).collect().await;
+    let mut problems = Vec::from_iter(found.into_iter().flatten());
     for config @ SubscriptionConfig { name, .. } in &configured.subscriptions {
         if !console.is_some_and(|console| console.subscriptions.iter().any(|it| it.name == *name)) {
             let cause = recorded(&configured.process, &config.postgres, &config.table.to_string());
@@ -123,4 +125,30 @@ pub(super) async fn problems(configured: &Configured, look: Option<&Look>, may_p
         }
     }
     problems
+}
+
+async fn of_connector(
+    name: &str,
+    config: &ConnectorConfig,
+    process: &Process,
+    look: Option<&Look>,
+    probing: Probing,
+) -> Option<Problem> {
+    // A look may have found that a URL alone means a table connector.
+    let found = look.iter().flat_map(|look| &look.connectors).find(|it| it.name == name);
+    let config = found.map_or(config, |it| &it.config);
+    let known = look.and_then(|look| look.in_console(name, config));
+    if known.is_some_and(|it| it.state != "standby") {
+        return None;
+    }
+    // The look has already waited for a database that does not respond.
+    let limit = if found.is_some_and(|it| it.has_timed_out) { Duration::ZERO } else { probing.timeout };
+    let problem = match tokio::time::timeout(limit, without_console(name, config, process, probing.may_peek)).await {
+        Ok(state) => state?.err()?,
+        Err(_) => {
+            NOT_RUNNING.of(&Subject::named("connector", name), recorded(process, &config.postgres, &config.slot)?)
+        }
+    };
+    // A standby watches the connector that works.
+    (known.is_none() || ![STATE_UNKNOWN.name, SLOT_TAKEN.name].contains(&&*problem.code)).then_some(problem)
 }

@@ -23,6 +23,7 @@ const UPGRADE_REQUIRED: u16 = 426;
 
 /// The part of `/api/overview` that is shown.
 #[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Overview {
     pub(super) version: String,
     pub(super) process: Option<Process>,
@@ -31,6 +32,9 @@ pub(super) struct Overview {
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) backups: Option<Backups>,
     pub(super) problems: Vec<Problem>,
+    /// Whether the process has started so recently that `problems` may be incomplete.
+    #[serde(default)]
+    pub(super) is_checking: bool,
     #[serde(skip)]
     pub(super) captured: CapturedTables,
 }

@@ -52,7 +52,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
         "problems": look.problems.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "problemDetails": look.problems,
-        "problemsComplete": look.console.is_some(),
+        "problemsComplete": look.console.as_ref().is_some_and(|console| !console.is_checking),
         "backups": look.console.as_ref().map(|console| &console.backups),
         "subscriptions": look.console.as_ref().map(|console| &console.subscriptions),
         "schedules": look.console.as_ref().map(|console| console.schedules().collect::<BTreeMap<_, _>>()),

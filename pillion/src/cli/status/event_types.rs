@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use pillion_cdc::subscription::{EventType, TypeState};
 use pillion_console::documents::Subscription;
 
-use crate::cli::text::Table;
+use crate::cli::text::{Table, escaped};
 
 const ROWS_MAX: usize = 40;
 /// The counts of more services are added up.
@@ -23,18 +23,24 @@ pub(super) fn write(out: &mut impl Write, subscriptions: &[Subscription]) -> io:
         return Ok(());
     }
 
+    let unread = subscriptions.iter().filter(|subscription| subscription.pending.is_none());
+    let unread = Vec::from_iter(unread.map(|subscription| subscription.name.as_str()));
+    let no_handler = if unread.is_empty() { "-" } else { "unknown" };
     let mut table = Table::new(["EVENT TYPE", "HANDLED BY", "SET ASIDE", "IGNORED"]);
     for (name, services) in by_name.iter().take(ROWS_MAX) {
         let handlers = Vec::from_iter(services.iter().filter_map(handler)).join(", ");
         table.push([
             (*name).to_owned(),
-            if handlers.is_empty() { "-".to_owned() } else { handlers },
+            if handlers.is_empty() { no_handler.to_owned() } else { handlers },
             counts(services, |event_type| event_type.set_aside),
             counts(services, |event_type| event_type.ignored),
         ]);
     }
     writeln!(out)?;
     table.write(out)?;
+    if !unread.is_empty() {
+        writeln!(out, "Subscriptions whose tables cannot be read are missing here: {}.", escaped(&unread.join(", ")))?;
+    }
     if by_name.len() > ROWS_MAX || subscriptions.iter().any(|subscription| subscription.has_more_types) {
         writeln!(out, "`pillion subscription status` lists all event types.")?;
     }

@@ -4,15 +4,22 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::admin::health;
 use pillion_cdc::admin::health::Health;
 use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset, LogDirectory, Offset};
 use pillion_console::problems::Problem;
+use tokio::time::timeout_at;
 
 use super::console::{self, ConsoleAccess, Overview};
+use crate::cli::dead_letter::open_letters;
+use crate::cli::duration;
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 use crate::config::CAPTURE;
+
+/// The most connectors whose databases are read at once.
+pub(super) const CONCURRENT_READS_MAX: usize = 32;
 
 /// What there was to see.
 pub(super) struct Look {
@@ -50,19 +57,18 @@ pub(super) struct Connector {
     pub(super) name: String,
     pub(super) config: ConnectorConfig,
     pub(super) health: Result<Health, String>,
+    /// Whether reading `health` took the whole time limit.
+    pub(super) has_timed_out: bool,
     pub(super) open_letters: Option<u64>,
 }
 
 impl Look {
-    /// Asks for all of it. What a single topic, group or connector does not tell is noted there.
+    /// Reads the cluster and the console, after `connectors` have been read. What a single topic or group does not tell is
+    /// noted there.
     ///
     /// # Errors
     /// When the cluster does not answer.
-    pub(super) async fn take(
-        client: &Client,
-        connectors: &[(String, ConnectorConfig)],
-        console: &ConsoleAccess,
-    ) -> Result<Self> {
+    pub(super) async fn take(client: &Client, connectors: Vec<Connector>, console: &ConsoleAccess) -> Result<Self> {
         let (at, admin) = (Instant::now(), client.admin());
         let cluster = admin.describe_cluster().await?;
         let mut directories = BTreeMap::new();
@@ -81,19 +87,6 @@ impl Look {
             groups.extend(lag_of(&admin, &counter, &group.group_id).await.ok());
         }
         let console = console::ask(console, &cluster.cluster_id).await;
-        let mut asked = Vec::with_capacity(connectors.len());
-        for (name, config) in connectors {
-            let mut connector = Connector::ask(name, config.clone()).await;
-            // A URL alone describes an outbox connector. If there is none, the process's table connector is meant.
-            let mut running = console.iter().flat_map(|console| &console.connectors);
-            if running.any(|one| one.name == *name && one.captures_tables())
-                && connector.health.as_ref().is_ok_and(|health| health.slot.is_none() && health.polling.is_none())
-            {
-                connector.config.set(CAPTURE, "tables")?;
-                connector = Connector::ask(name, connector.config).await;
-            }
-            asked.push(connector);
-        }
         Ok(Self {
             at,
             cluster,
@@ -101,17 +94,38 @@ impl Look {
             topics,
             groups,
             groups_left_out,
-            connectors: asked,
+            connectors,
             console,
             problems: Vec::new(),
         })
     }
 
+    /// Reads the connectors' databases concurrently for the next look, and gives each of them `limit`.
+    pub(super) async fn read_connectors(
+        &self,
+        connectors: &[(String, ConnectorConfig)],
+        limit: Duration,
+    ) -> Result<Vec<Connector>> {
+        let reads = stream::iter(connectors).map(|(name, config)| self.read_connector(name, config, limit));
+        reads.buffered(CONCURRENT_READS_MAX).try_collect().await
+    }
+
+    async fn read_connector(&self, name: &str, config: &ConnectorConfig, limit: Duration) -> Result<Connector> {
+        let mut connector = Connector::ask(name, config.clone(), limit).await;
+        // A URL alone describes an outbox connector. If there is none, the process's table connector is meant.
+        let mut running = self.console.iter().flat_map(|console| &console.connectors);
+        if running.any(|one| one.name == name && one.captures_tables())
+            && connector.health.as_ref().is_ok_and(|health| health.slot.is_none() && health.polling.is_none())
+        {
+            connector.config.set(CAPTURE, "tables")?;
+            connector = Connector::ask(name, connector.config, limit).await;
+        }
+        Ok(connector)
+    }
+
     /// The age of a connector's oldest unpublished change. PostgreSQL's figure stands still while nothing is confirmed.
     pub(super) fn lag(&self, connector: &Connector) -> Option<Duration> {
-        let working = self.in_console(&connector.name, &connector.config).filter(|it| it.state != "standby");
-        // Without its database, a connector cannot know that nothing is waiting.
-        let working = working.filter(|it| it.state != "waiting_for_postgres" || it.lag_ms > Some(0));
+        let working = self.in_console(&connector.name, &connector.config);
         let of_slot = || connector.health.as_ref().ok()?.slot.as_ref()?.lag;
         working.and_then(|it| it.lag_ms).map(Duration::from_millis).or_else(of_slot)
     }
@@ -124,13 +138,18 @@ impl Look {
 }
 
 impl Connector {
-    async fn ask(name: &str, config: ConnectorConfig) -> Self {
-        let mut health = health::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
+    async fn ask(name: &str, config: ConnectorConfig, limit: Duration) -> Self {
+        let deadline = tokio::time::Instant::now() + limit;
+        let mut health = match timeout_at(deadline, health::health(&config)).await {
+            Ok(health) => health.map_err(|error| format!("{:#}", anyhow::Error::new(error))),
+            Err(_) => Err(format!("its database or its cluster did not respond within {}", duration::text(limit))),
+        };
+        let has_timed_out = tokio::time::Instant::now() >= deadline;
         let open_letters = match &mut health {
-            Ok(health) => crate::cli::dead_letter::open_letters(&config, health).await,
+            Ok(health) => timeout_at(deadline, open_letters(&config, health)).await.ok().flatten(),
             Err(_) => None,
         };
-        Self { name: name.to_owned(), config, health, open_letters }
+        Self { name: name.to_owned(), config, health, has_timed_out, open_letters }
     }
 }
 

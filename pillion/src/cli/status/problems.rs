@@ -10,7 +10,7 @@ use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_console::problems::{Problem, Subject, codes, commands, of_empty_directory, of_loss};
 use pillion_trace_context::clock::now_ms;
 
-use super::condition;
+use super::condition::{self, Probing};
 use super::console::{Overview, is_database};
 use super::look::Look;
 use crate::backups::empty;
@@ -137,7 +137,7 @@ pub(in crate::cli) fn stored_losses(directory: &Path) -> Vec<Problem> {
 }
 
 /// Everything that `pillion status` reports. `look` is `None` if the cluster does not respond.
-pub(super) async fn all(configured: &Configured, look: Option<&Look>, may_peek: bool) -> Vec<Problem> {
+pub(super) async fn all(configured: &Configured, look: Option<&Look>, probing: Probing) -> Vec<Problem> {
     let mut problems = match look.and_then(|look| look.console.as_ref()) {
         Some(console) => console.problems.clone(),
         None => {
@@ -152,15 +152,22 @@ pub(super) async fn all(configured: &Configured, look: Option<&Look>, may_peek: 
             }
         }
     };
-    problems.extend(condition::problems(configured, look, may_peek).await);
+    problems.extend(condition::problems(configured, look, probing).await);
     for topic in look.iter().flat_map(|look| &look.topics) {
         problems.extend(
             topic.problem.as_ref().map(|it| codes::STATE_UNKNOWN.of(&Subject::named("topic", &topic.name), it)),
         );
     }
     for connector in look.iter().flat_map(|look| &look.connectors) {
+        let subject = Subject::named("connector", &connector.name);
+        let known = look.and_then(|look| look.in_console(&connector.name, &connector.config));
+        let is_outage_listed = known.is_some_and(|it| it.state == "waiting_for_postgres")
+            && problems.iter().any(|it| it.subject == subject && it.code == codes::CONNECTOR_STALLED.name);
+        if connector.health.is_err() && is_outage_listed {
+            continue;
+        }
         let error = connector.health.as_ref().map_or_else(Some, |health| health.cluster.as_ref().err());
-        problems.extend(error.map(|it| codes::STATE_UNKNOWN.of(&Subject::named("connector", &connector.name), it)));
+        problems.extend(error.map(|it| codes::STATE_UNKNOWN.of(&subject, it)));
     }
     problems.sort_by_key(|problem| problem.severity);
     problems

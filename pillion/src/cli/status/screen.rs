@@ -15,6 +15,8 @@ use crate::cli::text::{Table, counted, escaped, instant, is_hidden_topic, or_das
 
 /// Topics and groups shown, unless all are asked for.
 const ROWS_MAX: usize = 15;
+/// The delay from which a recurring event's run is marked, as in the console.
+const OVERDUE: Duration = Duration::from_secs(60);
 
 /// Writes it.
 pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bool) -> io::Result<()> {
@@ -38,8 +40,11 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
         None => {
             writeln!(out, "\nstalls and the broker's problems are unknown, because no console responds to this user")
         }
-        Some(_) if look.problems.is_empty() => writeln!(out, "\nno problems"),
-        Some(_) => Ok(()),
+        Some(_) if !look.problems.is_empty() => Ok(()),
+        Some(console) if console.is_checking => {
+            writeln!(out, "\npillion has just started, and is still checking for problems")
+        }
+        Some(_) => writeln!(out, "\nno problems"),
     }
 }
 
@@ -308,7 +313,7 @@ fn write_recurring_events(out: &mut impl Write, console: &Overview) -> io::Resul
     let mut table = Table::new(["RECURRING EVENT", "CONNECTOR", "TYPE", "CRON", "TIME ZONE", "NEXT RUN"]);
     for (connector, schedule) in console.schedules() {
         for one in &schedule.recurring {
-            let next_run = or_dash(one.next_run_ms.map(instant));
+            let next_run = or_dash(one.next_run_ms.map(next_run_text));
             table
                 .push([&one.name, connector, &one.event_type, &one.cron, &one.time_zone, &next_run].map(String::clone));
         }
@@ -317,14 +322,20 @@ fn write_recurring_events(out: &mut impl Write, console: &Overview) -> io::Resul
     table.write(out)
 }
 
-/// A connector's state, unless it would sound healthy beside a critical problem.
+fn next_run_text(time_ms: i64) -> String {
+    if elapsed_since(time_ms) > OVERDUE { format!("{} (overdue)", instant(time_ms)) } else { instant(time_ms) }
+}
+
+/// A connector's state in words, unless it would sound healthy beside a critical problem.
 fn marked(state: String, name: &str, look: &Look) -> String {
     let subject = Subject::named("connector", name);
-    if state == "streaming" && look.problems.iter().any(|it| it.subject == subject && it.severity == Severity::Critical)
-    {
-        return "see problems".to_owned();
+    let is_critical = look.problems.iter().any(|it| it.subject == subject && it.severity == Severity::Critical);
+    match state.as_str() {
+        "streaming" if is_critical => "see problems".to_owned(),
+        "waiting_for_postgres" => "waiting for PostgreSQL".to_owned(),
+        "waiting_for_broker" => "waiting for the broker".to_owned(),
+        _ => state,
     }
-    state
 }
 
 #[cfg(test)]
@@ -337,6 +348,13 @@ mod tests {
         let mut out = Vec::new();
         write_stale_tables(&mut out, &serde_json::from_value(page).unwrap(), limit).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_recurring_run_is_marked_once_it_is_overdue() {
+        let now_ms = pillion_trace_context::clock::now_ms();
+        assert!(next_run_text(now_ms - 120_000).ends_with(" (overdue)"));
+        assert_eq!(next_run_text(now_ms + 120_000), instant(now_ms + 120_000));
     }
 
     #[test]
