@@ -252,9 +252,7 @@ impl<'a> Resolver<'a> {
         let destination = route(config, Some(&writer), &letter, fix).await;
         if let Mode::DryRun = self.mode {
             check_route(config, destination, is_forced)?;
-            if !is_forced {
-                check_record(self.client, config, &writer, &letter, fix).await?;
-            }
+            check_record(self.client, config, &writer, &letter, fix, is_forced).await?;
             return Ok(Outcome::WouldWrite);
         }
         if !is_forced && writer.may_be_undone().await? {
@@ -278,9 +276,7 @@ impl<'a> Resolver<'a> {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
         let destination = check_route(config, destination, is_forced)?;
-        if !is_forced {
-            check_record(self.client, config, &writer, &letter, fix).await?;
-        }
+        check_record(self.client, config, &writer, &letter, fix, is_forced).await?;
         self.watch.prepare(destination.as_deref()).await;
         let (is_replaced, attempt) =
             writer.write(&Vec::from_iter(fix.values(config).map(|(column, _)| column))).await?;
@@ -477,7 +473,11 @@ async fn check_record(
     writer: &RowWriter<'_>,
     letter: &DeadLetter,
     fix: &Correction,
+    is_forced: bool,
 ) -> Result<(), LetterError> {
+    if is_forced {
+        return Ok(());
+    }
     let corrected = Vec::from_iter(fix.values(config).map(|(column, _)| column));
     let Some(reason) = Box::pin(forecast::failure(client, config, writer, &corrected)).await else { return Ok(()) };
     // The reason would be confusing if it concerned values that the user has not seen.
