@@ -3,10 +3,10 @@ IF to_regclass('{table_types_paused}') IS NULL OR to_regclass('{table_discards}'
     SET LOCAL lock_timeout = '70s';
     -- No event of a type is taken before `paused_until`.
     ALTER TABLE {table_types} ADD IF NOT EXISTS paused_until timestamptz;
-    -- `discard` describes a discarded event, and has the reason. A repeat renews `stored_at`, and keeps the first value in `skipped_at`.
-    ALTER TABLE {table_skipped} ADD IF NOT EXISTS discard jsonb, ADD IF NOT EXISTS skipped_at timestamptz;
+    -- `discard` describes a discarded event, and has the reason.
+    ALTER TABLE {table_skipped} ADD IF NOT EXISTS discard jsonb;
     CREATE INDEX IF NOT EXISTS {index_types_paused} ON {table_types} (paused_until) WHERE paused_until IS NOT NULL;
-    CREATE INDEX IF NOT EXISTS {index_discards} ON {table_skipped} ({skip_time}, variant, fingerprint) WHERE discard IS NOT NULL;
+    CREATE INDEX IF NOT EXISTS {index_discards} ON {table_skipped} (stored_at) WHERE discard IS NOT NULL;
     -- An event without an error now counts as postponed.
     UPDATE {table} SET error = '' WHERE retry_at IS NOT NULL AND attempts > 0 AND error IS NULL;
 END IF;

@@ -28,8 +28,17 @@ END IF;
 -- The place of the record that has delivered the event. It is null if an earlier revision has delivered it.
 ALTER TABLE {table_ids} ADD IF NOT EXISTS record_place bigint;
 
+-- A repeat renews `stored_at`, and keeps the first value in `skipped_at`. The list of discards is paged by that time.
+IF EXISTS (SELECT FROM pg_index WHERE indexrelid = '{table_discards}'::regclass AND indnatts = 1) THEN
+    ALTER TABLE {table_skipped} ADD IF NOT EXISTS skipped_at timestamptz;
+    DROP INDEX {table_discards};
+    CREATE INDEX {index_discards} ON {table_skipped} ({skip_time}, variant, fingerprint) WHERE discard IS NOT NULL;
+END IF;
+
 -- An earlier revision may have redelivered any waiting event after it was handled. The default marks them without a rewrite.
 IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{table}'::regclass AND attname = 'predates_history') THEN
+    -- Running handlers must end first, and a worker allows them a minute by default.
+    SET LOCAL lock_timeout = '70s';
     ALTER TABLE {table} ADD predates_history boolean DEFAULT true;
     ALTER TABLE {table} ALTER predates_history DROP DEFAULT;
 END IF;
