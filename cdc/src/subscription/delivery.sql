@@ -91,9 +91,10 @@ BEGIN
             EXCEPT SELECT array_position(hashes, hash) FROM remembered WHERE NOT was_known) INTO duplicates;
 
         -- A remembered event without other traces counts as handled, so they are renewed with its id. Whoever has locked
-        -- one of them is renewing it too.
+        -- one of them is renewing it too. A row that only marks a repeat is not renewed, because an event can have any number.
         WITH repeated AS MATERIALIZED (
-            SELECT {fingerprint} AS fingerprint, {variant} AS variant, coalesce(e.lane, 0) AS lane FROM {batch} WHERE e.n = ANY (duplicates)
+            SELECT DISTINCT {fingerprint} AS fingerprint, {variant} AS variant, coalesce(e.lane, 0) AS lane
+            FROM {batch} WHERE e.n = ANY (duplicates)
         ), renewed AS (
             UPDATE {table_skipped} SET skipped_at = {skip_time}, stored_at = now() WHERE ctid = ANY (ARRAY(
                 SELECT s.ctid FROM repeated r, LATERAL (SELECT ctid FROM {table_skipped}
@@ -101,7 +102,7 @@ BEGIN
         )
         UPDATE {table_history} SET stored_at = now() WHERE ctid = ANY (ARRAY(
             SELECT h.ctid FROM repeated r, LATERAL (SELECT ctid FROM {table_history}
-                WHERE fingerprint = r.fingerprint AND variant = r.variant AND stored_at < now() FOR UPDATE SKIP LOCKED) h));
+                WHERE fingerprint = r.fingerprint AND variant = r.variant AND stored_at < now() AND {has_past} FOR UPDATE SKIP LOCKED) h));
     END;
     SELECT ARRAY(SELECT CASE WHEN n <> ALL (duplicates) THEN nextval({sequence}) END FROM generate_series(1, cardinality(hashes)) n),
         coalesce((SELECT seq FROM {table} WHERE seq >= stored_lowest ORDER BY seq LIMIT 1), next_seq),

@@ -42,6 +42,9 @@
 -- The time at which a row of the skipped events was skipped or discarded.
 {skip_time} = coalesce(skipped_at, stored_at)
 
+-- Whether a row of the history has more than the mark of a repeat.
+{has_past} = (NOT is_repeat OR is_outcome_lost OR was_discarded OR failures + redeliveries > 0 OR was_handled IS NOT FALSE)
+
 {fingerprint} = {table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)
 
 {variant} = {table_variant}(e.lane, e.id, e.payload, e.record_time)

@@ -92,7 +92,7 @@ const MIGRATIONS: [(u32, &[&str], &str); 7] = [
     (5, &[UNDONE_TABLE], include_str!("migrations/005_undone_events.sql")),
     (7, &["_key", "_unchecked", "_ready"], include_str!("migrations/007_queue.sql")),
     (8, &["_types_paused", "_discards"], include_str!("migrations/008_outcomes.sql")),
-    (9, &["_history", "_history_age"], include_str!("migrations/009_history.sql")),
+    (9, &["_history", "_history_age", "_history_own"], include_str!("migrations/009_history.sql")),
 ];
 /// The files with the functions, in the order in which they are created.
 const FUNCTION_FILES: [&str; 6] = [

@@ -318,6 +318,23 @@ async fn a_skipped_event_is_remembered_as_long_as_a_repeat_keeps_its_id() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_does_not_rewrite_the_marks_of_earlier_repeats() -> Result<()> {
+    let console = Console::start("a1#1:Placed", "a1").await?;
+    console.discard().await?;
+    let repeat = async |count, end| {
+        console.scene.produce(&vec!["a1#1:Placed"; count].join(" ")).await?;
+        console.scene.until("SELECT next_offset FROM received_events_offsets", end).await
+    };
+    repeat(500, "501").await?;
+    console.age("1 day").await?;
+    repeat(1, "502").await?;
+    let renewed =
+        "SELECT record_offset FROM received_events_history WHERE stored_at > now() - interval '1 hour' ORDER BY 1";
+    assert_eq!(words(&console.scene.database, renewed).await?, "0 501");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_repeat_does_not_make_an_event_handled_whose_id_has_outlasted_its_discard() -> Result<()> {
     let console = Console::start("a1#1:Placed", "a1").await?;
     console.discard().await?;

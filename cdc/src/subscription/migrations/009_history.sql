@@ -25,6 +25,10 @@ IF to_regclass('{table_history_age}') IS NULL THEN
     CREATE INDEX IF NOT EXISTS {index_history_age} ON {table_history} (stored_at);
 END IF;
 
+IF to_regclass('{table_history_own}') IS NULL THEN
+    CREATE INDEX IF NOT EXISTS {index_history_own} ON {table_history} (fingerprint, variant) WHERE {has_past};
+END IF;
+
 -- The place of the record that has delivered the event. It is null if an earlier revision has delivered it.
 ALTER TABLE {table_ids} ADD IF NOT EXISTS record_place bigint;
 
