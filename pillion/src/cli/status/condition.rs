@@ -19,6 +19,9 @@ use crate::cli::duration;
 use crate::config::Process;
 use crate::failures;
 
+/// The time for which a connector's session is watched before it counts as silent.
+const SILENCE_TIME: Duration = Duration::from_secs(7);
+
 /// The state of a connector that no console reports on: `Ok` if it is connected and responsive, and `None` if the
 /// database does not respond. `may_peek` allows it to decode an idle slot, which a starting connector has to wait for.
 pub(in crate::cli) async fn without_console(
@@ -142,11 +145,19 @@ async fn of_connector(
         return None;
     }
     // The look has already waited for a database that does not respond.
-    let limit = if found.is_some_and(|it| it.has_timed_out) { Duration::ZERO } else { probing.timeout };
+    let has_timed_out = found.is_some_and(|it| it.has_timed_out);
+    let limit = if has_timed_out { Duration::ZERO } else { probing.timeout + SILENCE_TIME };
     let problem = match tokio::time::timeout(limit, without_console(name, config, process, probing.may_peek)).await {
         Ok(state) => state?.err()?,
         Err(_) => {
-            NOT_RUNNING.of(&Subject::named("connector", name), recorded(process, &config.postgres, &config.slot)?)
+            let subject = Subject::named("connector", name);
+            match recorded(process, &config.postgres, &config.slot) {
+                Some(cause) => NOT_RUNNING.of(&subject, cause),
+                None if has_timed_out => return None,
+                None => {
+                    STATE_UNKNOWN.of(&subject, "its check timed out").with_fix("Try again with a longer --timeout.")
+                }
+            }
         }
     };
     // A standby watches the connector that works.
