@@ -70,7 +70,7 @@ pub(crate) const ALTER_PUBLICATION: Profile = Profile { lock: Some(200), ..BASE 
 pub(crate) const REPUBLISH_TABLE: Profile =
     Profile { statement: Some(10_000), idle: Some(10_000), is_read_committed: true, ..ALTER_TABLE };
 /// A lost client must not keep the row locked. The isolation level shows the receipt of a concurrent replay.
-pub(crate) const REPLAY: Profile = Profile { idle: Some(60_000), is_read_committed: true, ..BASE };
+pub(crate) const REPLAY: Profile = Profile { lock: Some(10_000), idle: Some(60_000), is_read_committed: true, ..BASE };
 /// It bounds how long a lock is awaited or held, also if the client stalls.
 pub(crate) const READ_ROWS: Profile = Profile { lock: Some(1000), statement: Some(60_000), idle: Some(60_000), ..BASE };
 pub(crate) const HOLD_LOCK: Profile = Profile { idle: Some(0), ..BASE };
