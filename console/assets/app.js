@@ -207,7 +207,7 @@ function press(event) {
   if (event.key === "Escape" && isTyping && !event.target.closest("dialog")) return event.target.blur();
   if (isTyping || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key === "/") {
-    const search = main.querySelector("input[type=search]");
+    const search = [...main.querySelectorAll("input[type=search]")].find((field) => field.checkVisibility());
     event.preventDefault();
     if (search) search.focus();
     else location.hash = "#/topics?focus=1";

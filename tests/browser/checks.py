@@ -320,7 +320,7 @@ async def check_sagas_are_shown_by_state_and_step_by_step(browser, program, pict
             await browser.wait("document.querySelector('.refusal')?.textContent.includes('The order does not exist')")
             await shown(browser, pillion.url + "/#/sagas", "stuck")
             service.leave()
-            await browser.wait("document.querySelector('.refusal')?.textContent.includes('cannot reach')", "the service being away")
+            await browser.wait("document.querySelector('.refusal')?.textContent.includes('Cannot reach')", "the service being away")
             assert await browser.evaluate("document.querySelectorAll('main tbody tr').length") == 2, "what was last said stays"
             await picture(browser, pictures, "sagas-away")
             # The browser tells of the answers that say so.
