@@ -59,6 +59,7 @@ mod shop;
 mod sql_saga;
 mod subscription_pages;
 mod switching;
+mod timeline;
 mod tool_limits;
 mod trace;
 mod transactions;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::{StreamExt, stream};
 use pillion_cdc::admin::lookup::{Row, Term, outbox_rows};
 use pillion_cdc::publish::authorship::own_producer_ids;
 use pillion_client::{Client, TopicListing};
 
 use super::event::beginning;
-use super::{Event, Lookup};
+use super::{CONCURRENT_READS_MAX, Event, Lookup};
 use crate::api::change::plain_key;
 
 /// The rows of one outbox that are compared with the records.
@@ -27,9 +28,13 @@ async fn add_by_producer(lookup: &Lookup, client: &Client, progress_topics: &[To
     if wanted.is_empty() {
         return;
     }
+    let wanted = &wanted;
+    let reads = Vec::from_iter(lookup.connectors.iter().map(|(name, config)| async move {
+        (name, Box::pin(own_producer_ids(client, config, progress_topics, wanted)).await)
+    }));
+    let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX);
     let mut claims = Vec::new();
-    for (name, config) in &lookup.connectors {
-        let own = own_producer_ids(client, config, progress_topics, &wanted).await;
+    while let Some((name, own)) = results.next().await {
         claims.push(Claim::new(name, events, |event| event.producer_id.is_some_and(|id| own.contains(&id))));
     }
     settle(&claims, events);
@@ -42,14 +47,16 @@ async fn add_by_row(lookup: &Lookup, events: &mut [Event]) {
     }
     let term =
         Term { text: &lookup.term, key: &plain_key(&lookup.term), prefix: beginning(&lookup.term), limit: ROWS_MAX };
+    let outboxes = lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled());
+    let reads = Vec::from_iter(outboxes.map(|(name, config)| async move {
+        (name, Box::pin(outbox_rows(config, term, &[])).await.unwrap_or_default())
+    }));
+    let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX);
     let mut claims = Vec::new();
-    for (name, config) in &lookup.connectors {
-        if !config.capture.is_enabled() {
-            let mut rows = outbox_rows(config, term, &[]).await.unwrap_or_default();
-            // Once a row's own record is known, another one with its id is some other producer's copy.
-            rows.retain(|row| !events.iter().any(|event| event.sender.is_some() && is_row_of(row, event)));
-            claims.push(Claim::new(name, events, |event| rows.iter().any(|row| is_row_of(row, event))));
-        }
+    while let Some((name, mut rows)) = results.next().await {
+        // Once a row's own record is known, another one with its id is some other producer's copy.
+        rows.retain(|row| !events.iter().any(|event| event.sender.is_some() && is_row_of(row, event)));
+        claims.push(Claim::new(name, events, |event| rows.iter().any(|row| is_row_of(row, event))));
     }
     settle(&claims, events);
 }

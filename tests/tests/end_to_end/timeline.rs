@@ -1,0 +1,26 @@
+//! The timeline of a deployment with several databases.
+
+use std::net::TcpListener;
+
+use anyhow::{Context, Result};
+use pillion_test_kit::postgres::Rows;
+
+use crate::diagnosis::Scene;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_hangs_does_not_hide_the_rows_of_the_others() -> Result<()> {
+    // The kernel completes each connection to this listener, and nothing ever responds.
+    let hanging = TcpListener::bind("127.0.0.1:0")?;
+    let url = format!("postgresql://service@{}/billing", hanging.local_addr()?);
+    let scene = Scene::new(&format!("[connector.billing]\npostgres.url = '{url}'\nslot.name = 'billing'")).await?;
+    scene.command("outbox init --apply --connector default").succeed().await?;
+    Rows::of("order").key("42").insert(&scene.client).await?;
+    let mut broker = scene.command("broker").start().await?;
+
+    let timeline = scene.command("timeline 42 --json").json().await?;
+    let row = timeline["events"].get(0).with_context(|| format!("the row is missing: {timeline}"))?;
+    assert_eq!(row["kind"], "outbox");
+    assert_eq!(row["sender"], "default");
+    assert!(timeline["notes"].to_string().contains("/billing: there was no response in time"), "{timeline}");
+    broker.terminate().await
+}
