@@ -24,12 +24,10 @@ const EVERY: Duration = Duration::from_secs(10);
 const SAMPLES_MAX: usize = 360;
 /// Groups whose lag is kept, the first by name.
 const GROUPS_MAX: usize = 50;
-/// Topics of a group that count towards its lag.
-pub(crate) const TOPICS_OF_GROUP: usize = 1_000;
 /// The memory of a group's lag, apart from its name.
 const GROUP_BYTES: usize = 40;
 /// A snapshot of the broker's totals.
-pub(crate) const TOTALS: SnapshotLimits = SnapshotLimits { topics: 0, groups: 0, topics_of_group: 0 };
+pub(crate) const TOTALS: SnapshotLimits = SnapshotLimits { topics: 0, groups: 0 };
 
 /// One moment. Counters begin with the process; whoever draws makes rates of them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -72,7 +70,7 @@ pub(crate) struct GroupLag {
 /// The first groups by name, up to a number and a size. It may block.
 pub(crate) fn first_groups(broker: &BrokerObserver, count: usize, mut bytes: usize) -> Vec<GroupLag> {
     let mut groups = Vec::new();
-    broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
+    broker.visit_groups(&|_| true, 0, &mut |group, _| {
         let lag = group.lag();
         let GroupSnapshot { name, state, members, .. } = group;
         let Some(left) = bytes.checked_sub(GROUP_BYTES + name.len()) else { return ControlFlow::Break(()) };
@@ -86,7 +84,7 @@ pub(crate) fn first_groups(broker: &BrokerObserver, count: usize, mut bytes: usi
 /// The lag of all groups except those of subscriptions. It may block.
 fn consumer_lag(broker: &BrokerObserver) -> u64 {
     let mut lag = 0;
-    broker.visit_groups(&|name| !name.starts_with(SUBSCRIPTION_PREFIX), 0, TOPICS_OF_GROUP, &mut |group, _| {
+    broker.visit_groups(&|name| !name.starts_with(SUBSCRIPTION_PREFIX), 0, &mut |group, _| {
         lag += group.lag();
         ControlFlow::Continue(())
     });

@@ -9,8 +9,6 @@ pub struct SnapshotLimits {
     pub topics: usize,
     /// Groups, the first by name.
     pub groups: usize,
-    /// Topics of each group, the first by name.
-    pub topics_of_group: usize,
 }
 
 /// One look at a broker. Counters begin at 0 with the process.

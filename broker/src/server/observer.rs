@@ -266,9 +266,7 @@ fn add_groups(snapshot: &mut BrokerSnapshot, state: &BrokerState, topics: &Topic
     let listed = sorted_groups(state);
     snapshot.group_count = listed.len();
     let first = listed.iter().take(limits.groups);
-    snapshot
-        .groups
-        .extend(first.filter_map(|(shard, group)| group_snapshot(state, shard, group, topics, limits.topics_of_group)));
+    snapshot.groups.extend(first.filter_map(|(shard, group)| group_snapshot(state, shard, group, topics)));
 }
 
 fn sorted_groups(state: &BrokerState) -> Vec<(&Arc<HostedShard>, ListedGroup)> {
@@ -286,21 +284,19 @@ fn group_snapshot(
     shard: &Arc<HostedShard>,
     group: &ListedGroup,
     topics: &TopicsSnapshot,
-    topics_max: usize,
 ) -> Option<GroupSnapshot> {
     let name = &group.group_id;
-    let seen = shard
-        .ask(|core, _| (core.member_count(name), core.member_topics(name), core.committed_by_topic(name, topics_max)));
+    let seen = shard.ask(|core, _| (core.member_count(name), core.member_topics(name), core.committed_by_topic(name)));
     let (members, subscribed, committed) = seen.ok()?;
     // The partitions are asked without the shard held.
     let topics = match group.group_type {
-        GroupType::Share => share_groups::lag_by_topic(state, name, topics_max),
+        GroupType::Share => share_groups::lag_by_topic(state, name),
         GroupType::Classic | GroupType::Consumer => {
             let mut read = BTreeMap::from_iter(committed);
             for topic in subscribed.iter().flatten().filter_map(|topic| topics.by_name(topic)) {
                 read.entry(Arc::clone(&topic.name)).or_default();
             }
-            read.iter().take(topics_max).map(|(topic, offsets)| lag_in_topic(topics, topic, offsets)).collect()
+            read.iter().map(|(topic, offsets)| lag_in_topic(topics, topic, offsets)).collect()
         }
     };
     Some(GroupSnapshot { name: name.to_string(), state: group.state, members, topics })

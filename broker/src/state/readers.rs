@@ -107,7 +107,7 @@ impl BrokerState {
                 (readings.into_iter().map(|(topic, reading)| (topic, reading.offsets)).collect(), true)
             }
             GroupType::Classic | GroupType::Consumer => shard.ask(|core, _| {
-                let committed = core.committed_by_topic(&group, usize::MAX).into_iter();
+                let committed = core.committed_by_topic(&group).into_iter();
                 let offsets = committed.map(|(topic, offsets)| (topic, BTreeMap::from_iter(offsets))).collect();
                 (offsets, core.has_had_members(&group))
             })?,

@@ -287,7 +287,7 @@ fn a_file_is_grown_ahead_only_where_answers_wait_for_its_syncs() {
 }
 
 fn until_all_is_synced(broker: &TestBroker) {
-    let nothing = SnapshotLimits { topics: 0, groups: 0, topics_of_group: 0 };
+    let nothing = SnapshotLimits { topics: 0, groups: 0 };
     eventually("a sync", || broker.observer().snapshot(nothing).expect("it runs").unsynced_bytes == 0);
 }
 

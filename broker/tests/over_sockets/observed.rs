@@ -9,8 +9,7 @@ use crate::support::{
     Client, Fetched, TestBroker, batch, config, create_topic, delete_topic, eventually, fetch, metadata, produce,
 };
 
-const EVERYTHING: SnapshotLimits =
-    SnapshotLimits { topics: usize::MAX, groups: usize::MAX, topics_of_group: usize::MAX };
+const EVERYTHING: SnapshotLimits = SnapshotLimits { topics: usize::MAX, groups: usize::MAX };
 
 fn look(broker: &TestBroker) -> BrokerSnapshot {
     broker.observer().snapshot(EVERYTHING).expect("it runs")
@@ -86,7 +85,7 @@ fn lists_are_bounded_and_sums_are_not() {
         create_topic(&mut client, name, 2, &[]);
         produce(&mut client, name, 0, batch(&["x"]));
     }
-    let seen = broker.observer().snapshot(SnapshotLimits { topics: 2, groups: 0, topics_of_group: 0 }).unwrap();
+    let seen = broker.observer().snapshot(SnapshotLimits { topics: 2, groups: 0 }).unwrap();
     assert_eq!(seen.topics.iter().map(|topic| topic.name.as_str()).collect::<Vec<_>>(), ["a", "b"]);
     assert_eq!((seen.topic_count, seen.partition_count), (3, 6));
     assert_eq!(seen.log_bytes, 3 * batch(&["x"]).len() as u64);

@@ -14,7 +14,6 @@ use serde::Serialize;
 
 use super::Api;
 use super::error::ApiError;
-use crate::history::TOPICS_OF_GROUP;
 use crate::memory::Reservation;
 use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector};
@@ -135,7 +134,7 @@ impl Flow {
         let own_groups =
             Vec::from_iter(subscriptions.iter().take(self.subscriptions.len()).map(|one| one.config.group()));
         let mut examined = 0;
-        let total = broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
+        let total = broker.visit_groups(&|_| true, 0, &mut |group, _| {
             let lag = group.lag();
             let names = group.topics.iter().map(|read| read.topic.as_str());
             if let Some(index) = own_groups.iter().position(|name| *name == group.name) {

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use super::Api;
 use super::error::ApiError;
 use super::rows::{Rows, respond};
-use crate::history::TOPICS_OF_GROUP;
 use crate::memory::Reservation;
 
 /// The time that a request may spend on finding out whether only transaction markers are left for a group.
@@ -52,7 +51,7 @@ impl Group {
     ) -> Result<i64, ApiError> {
         let deadline = Instant::now() + PROBE_TIME_MAX;
         let mut lag = 0_i64;
-        for (topic, mut partitions) in std::mem::take(&mut self.topics).into_iter().take(TOPICS_OF_GROUP) {
+        for (topic, mut partitions) in std::mem::take(&mut self.topics) {
             let described = api.cluster.for_leader().await?.admin().describe_topics(std::slice::from_ref(&topic)).await;
             match described.map(|topics| topics.first().map_or(0, |topic| topic.partitions.len())) {
                 Ok(count) => {

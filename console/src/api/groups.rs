@@ -17,7 +17,6 @@ use super::error::ApiError;
 use super::group::Group;
 use super::rows::{Rows, respond};
 use super::{Api, Page};
-use crate::history::TOPICS_OF_GROUP;
 use crate::memory::Reservation;
 use crate::problems::SUBSCRIPTION_PREFIX;
 
@@ -79,26 +78,25 @@ fn own_page(broker: &BrokerObserver, page: &Page, selection: &Selection, mut row
     let matches = page.filter();
     let is_wanted = |name: &str| selection.has(name) && matches(name);
     let mut next = page.skip;
-    let total =
-        broker.visit_typed_groups(&is_wanted, page.skip, TOPICS_OF_GROUP, &mut |mut group, protocol_type, kind| {
-            group.topics.retain(|read| selection.has_topic(&read.topic));
-            if selection.topic.is_none() || !group.topics.is_empty() {
-                if rows.len() == page.limit() {
-                    return ControlFlow::Break(());
-                }
-                rows.push(&json!(Row {
-                    name: &group.name,
-                    state: group.state,
-                    kind,
-                    protocol_type,
-                    members: Some(group.members),
-                    topics: Some(group.topics.len()),
-                    lag: Some(group.lag()),
-                }))?;
+    let total = broker.visit_typed_groups(&is_wanted, page.skip, &mut |mut group, protocol_type, kind| {
+        group.topics.retain(|read| selection.has_topic(&read.topic));
+        if selection.topic.is_none() || !group.topics.is_empty() {
+            if rows.len() == page.limit() {
+                return ControlFlow::Break(());
             }
-            next += 1;
-            ControlFlow::Continue(())
-        });
+            rows.push(&json!(Row {
+                name: &group.name,
+                state: group.state,
+                kind,
+                protocol_type,
+                members: Some(group.members),
+                topics: Some(group.topics.len()),
+                lag: Some(group.lag()),
+            }))?;
+        }
+        next += 1;
+        ControlFlow::Continue(())
+    });
     Ok(response(selection, total.ok_or_else(ApiError::stopped)?, next, rows))
 }
 

@@ -257,7 +257,7 @@ metrics! {
     }
 
     "Topics and groups",
-    "At most 1,000 topics get their own series. So do 500 groups, with up to 100 topics each." {
+    "At most 1,000 topics and 500 groups get their own series." {
         GROUP_INFO = Gauge "pillion_group_info" [group, type]
             "Always 1. The type label is classic, consumer (KIP-848) or share.";
         GROUP_LAG_RECORDS = Gauge "pillion_group_lag_records" [group, topic]

@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::response::Response;
 use pillion_broker::{BrokerObserver, Position};
 
-use super::{LIMITS, declared, respond};
+use super::{declared, respond};
 use crate::exposition::Exposition;
 use crate::memory::Reservation;
 use crate::watched::Watched;
@@ -80,8 +80,8 @@ fn topics(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Topic> {
 
 fn groups(broker: &BrokerObserver, budget: &mut Budget) -> Vec<Group> {
     let mut groups = Vec::new();
-    broker.visit_typed_groups(&|_| true, 0, 0, &mut |group, _, group_type| {
-        let topics = broker.positions(&group.name, LIMITS.topics);
+    broker.visit_typed_groups(&|_| true, 0, &mut |group, _, group_type| {
+        let topics = broker.positions(&group.name);
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
         let bytes: usize = topics.iter().map(|(topic, all)| 2 * (all.len() + 1) * (series + topic.len())).sum();

@@ -28,14 +28,14 @@ use pillion_broker::{BrokerObserver, BrokerSnapshot, GroupTopicSnapshot, Snapsho
 use pillion_trace_context::telemetry::dropped_log_lines;
 
 use crate::exposition::Exposition;
-use crate::history::{TOPICS_OF_GROUP, TOTALS};
+use crate::history::TOTALS;
 use crate::memory::Reservation;
 use crate::watched::Watched;
 
 pub(crate) use connectors::state_name;
 
 /// How many topics and groups have series of their own.
-const LIMITS: SnapshotLimits = SnapshotLimits { topics: 1_000, groups: 500, topics_of_group: TOPICS_OF_GROUP };
+const LIMITS: SnapshotLimits = SnapshotLimits { topics: 1_000, groups: 500 };
 /// The bytes set aside for the series that belong to no topic or group.
 const TOTALS_BYTES: usize = 96 << 10;
 /// The memory of a series apart from its labels' values: its line, and its share of the snapshot.
@@ -65,7 +65,7 @@ async fn respond(memory: &Reservation, scrape: impl FnOnce() -> String + Send + 
 fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<&'static str>)> {
     let mut seen = broker.snapshot(TOTALS)?;
     let (mut used, mut types) = (0, Vec::new());
-    broker.visit_typed_groups(&|_| true, 0, LIMITS.topics_of_group, &mut |group, _, group_type| {
+    broker.visit_typed_groups(&|_| true, 0, &mut |group, _, group_type| {
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
         let of_topic = |topic: &GroupTopicSnapshot| series + SERIES_BYTES + 2 * topic.topic.len();

@@ -1,6 +1,6 @@
 //! A consumer group has the same lag in every list, on its page and in the metrics.
 
-use pillion_client::{GroupConfig, Polled, ProducerConfig, ProducerRecord};
+use pillion_client::{CommittedOffset, GroupConfig, GroupMetadata, NewTopic, Polled, ProducerConfig, ProducerRecord};
 use serde_json::{Value, json};
 
 use crate::scene::{PATIENCE, Scene, get};
@@ -90,5 +90,28 @@ async fn the_groups_of_a_topic_are_paged_to_their_end() {
         assert_eq!(names, ["group-0", "group-2", "group-4", "group-6", "group-8"]);
     }
     remote.stop().await;
+    scene.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_counts_all_topics_of_a_group_that_reads_more_than_a_thousand() {
+    let scene = Scene::new(&[]).await;
+    let names = Vec::from_iter((0..=1000).map(|number| format!("topic-{number:04}")));
+    for batch in names.chunks(100) {
+        let topics = batch.iter().map(|name| NewTopic { partitions: 1, ..NewTopic::new(name) }).collect();
+        scene.client.admin().create_topics(topics, PATIENCE).await.unwrap();
+    }
+    let at_start = |topic| CommittedOffset { topic, partition: 0, offset: 0, leader_epoch: -1, metadata: None };
+    let offsets = names.into_iter().map(at_start).collect();
+    scene.client.commit_offsets(&GroupMetadata::outside("billing"), offsets).await.unwrap();
+    scene.produce("topic-1000", "key", b"in the last topic", &[]).await;
+
+    let listed = scene.get("/api/groups").await.json();
+    assert_eq!(listed["groups"][0]["lag"], 1);
+    let group = scene.get("/api/group?name=billing").await.json();
+    assert_eq!(group["lag"], 1);
+    assert_eq!(group["topicCount"], 1001);
+    let metrics = scene.get("/metrics").await.body;
+    assert!(metrics.contains("pillion_group_lag_records{group=\"billing\",topic=\"topic-1000\"} 1\n"));
     scene.stop().await;
 }

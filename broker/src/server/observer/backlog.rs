@@ -106,7 +106,7 @@ impl BrokerObserver {
 }
 
 fn of_consumer_group(state: &BrokerState, shard: &HostedShard, group: &str) -> Vec<Backlog> {
-    let read = shard.ask(|core, _| (core.member_topics(group), core.committed_by_topic(group, usize::MAX)));
+    let read = shard.ask(|core, _| (core.member_topics(group), core.committed_by_topic(group)));
     let (subscribed, committed) = read.unwrap_or_default();
     let committed = BTreeMap::from_iter(committed);
     let names = subscribed.unwrap_or_else(|| match state.group_configs.get(group).retained_topics() {

@@ -29,18 +29,14 @@ impl BrokerObserver {
         Some(topics.len())
     }
 
-    /// Visits groups as [`BrokerObserver::visit_topics`] visits topics. Each comes with its first `topics_of_group`
-    /// topics and its protocol type.
+    /// Visits groups as [`BrokerObserver::visit_topics`] visits topics. Each comes with its protocol type.
     pub fn visit_groups(
         &self,
         is_wanted: &dyn Fn(&str) -> bool,
         skip: usize,
-        topics_of_group: usize,
         visit: &mut dyn FnMut(GroupSnapshot, &str) -> ControlFlow<()>,
     ) -> Option<usize> {
-        self.visit_typed_groups(is_wanted, skip, topics_of_group, &mut |group, protocol_type, _| {
-            visit(group, protocol_type)
-        })
+        self.visit_typed_groups(is_wanted, skip, &mut |group, protocol_type, _| visit(group, protocol_type))
     }
 
     /// As [`BrokerObserver::visit_groups`], with the group's type as a third argument: `classic`, `consumer` or `share`.
@@ -48,14 +44,13 @@ impl BrokerObserver {
         &self,
         is_wanted: &dyn Fn(&str) -> bool,
         skip: usize,
-        topics_of_group: usize,
         visit: &mut dyn FnMut(GroupSnapshot, &str, &'static str) -> ControlFlow<()>,
     ) -> Option<usize> {
         let state = self.observed.state.upgrade()?;
         let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
         groups.retain(|(_, group)| is_wanted(&group.group_id) && self.visibility.shows_group(&group.group_id));
         let _ = groups.iter().skip(skip).try_for_each(|(shard, group)| {
-            let seen = group_snapshot(&state, shard, group, &topics, topics_of_group);
+            let seen = group_snapshot(&state, shard, group, &topics);
             seen.map_or(ControlFlow::Continue(()), |mut seen| {
                 self.visibility.hide_topics_of(&mut seen);
                 visit(seen, &group.protocol_type, group.group_type.name())

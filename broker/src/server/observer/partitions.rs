@@ -102,13 +102,13 @@ impl BrokerObserver {
             .unwrap_or_default()
     }
 
-    /// A consumer group's positions in its first `topics_max` topics by name.
+    /// A consumer group's positions, by topic name.
     #[must_use]
-    pub fn positions(&self, group: &str, topics_max: usize) -> Vec<(Arc<str>, Vec<Position>)> {
+    pub fn positions(&self, group: &str) -> Vec<(Arc<str>, Vec<Position>)> {
         let state = self.observed.state.upgrade().filter(|_| self.visibility.shows_group(group));
         let Some(state) = state else { return Vec::new() };
         let shard = state.groups.shard(group).ok();
-        let committed = shard.and_then(|shard| shard.ask(|core, _| core.committed_by_topic(group, topics_max)).ok());
+        let committed = shard.and_then(|shard| shard.ask(|core, _| core.committed_by_topic(group)).ok());
         let of_topic = |(name, offsets): (Arc<str>, Vec<(i32, i64)>)| {
             let topic = state.topics.by_name(&name).filter(|_| self.visibility.shows_topic(&name))?;
             let position = |(partition, offset)| {

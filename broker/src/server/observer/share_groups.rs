@@ -50,12 +50,14 @@ impl ShareSnapshot {
     }
 }
 
-/// A share group's lag in its first `topics_max` topics by name. A partition without a start offset has none.
-pub(super) fn lag_by_topic(state: &BrokerState, group: &Arc<str>, topics_max: usize) -> Vec<GroupTopicSnapshot> {
+/// A share group's lag, by topic name. A partition without a start offset has none.
+pub(super) fn lag_by_topic(state: &BrokerState, group: &Arc<str>) -> Vec<GroupTopicSnapshot> {
     let mut topics: BTreeMap<Arc<str>, u64> = BTreeMap::new();
     for progress in state.shares.lags(group, &state.groups.share_topic_ids(group)) {
         *topics.entry(progress.topic).or_default() += u64::try_from(progress.lag).unwrap_or(0);
     }
-    let first = topics.into_iter().take(topics_max);
-    first.map(|(topic, lag)| GroupTopicSnapshot { topic: topic.to_string(), lag, uncommitted: 0 }).collect()
+    topics
+        .into_iter()
+        .map(|(topic, lag)| GroupTopicSnapshot { topic: topic.to_string(), lag, uncommitted: 0 })
+        .collect()
 }

@@ -47,7 +47,7 @@ fn fetch_of_all(partitions: i32, max_wait_ms: i32) -> FetchRequest {
 }
 
 fn observed(broker: &TestBroker) -> BrokerSnapshot {
-    broker.observer().snapshot(SnapshotLimits { topics: 0, groups: 0, topics_of_group: 0 }).expect("it runs")
+    broker.observer().snapshot(SnapshotLimits { topics: 0, groups: 0 }).expect("it runs")
 }
 
 fn is_served(client: &mut Client) -> bool {

@@ -66,7 +66,7 @@ impl Machine {
     }
 
     pub(crate) fn snapshot(&self) -> BrokerSnapshot {
-        let limits = SnapshotLimits { topics: 10, groups: 0, topics_of_group: 0 };
+        let limits = SnapshotLimits { topics: 10, groups: 0 };
         self.broker.as_ref().and_then(|broker| broker.observer().snapshot(limits)).expect("it runs")
     }
 

@@ -352,7 +352,7 @@ fn a_group_has_no_lag_after_a_restart_that_follows_a_long_aborted_transaction() 
     broker.stop();
     let broker = TestBroker::start(directory.path(), &VIEW);
     broker.await_coordinators();
-    assert_eq!(broker.observer().positions("g", 1)[0].1[0].lag, 0);
+    assert_eq!(broker.observer().positions("g")[0].1[0].lag, 0);
 }
 
 #[test]

@@ -32,13 +32,13 @@ impl GroupShard {
             .collect()
     }
 
-    /// What a group has committed of its first `topics_max` topics by name: partition and offset.
-    pub(crate) fn committed_by_topic(&self, group_id: &str, topics_max: usize) -> Vec<CommittedTopic> {
+    /// A group's committed offsets with their partitions, by topic name.
+    pub(crate) fn committed_by_topic(&self, group_id: &str) -> Vec<CommittedTopic> {
         let of_topic = |(topic, partitions): (&Arc<str>, &std::collections::BTreeMap<i32, PlacedOffset>)| {
             let offset = |(partition, placed): (&i32, &PlacedOffset)| (*partition, placed.committed.offset);
             (Arc::clone(topic), partitions.iter().map(offset).collect())
         };
-        self.offsets.of_group(group_id).take(topics_max).map(of_topic).collect()
+        self.offsets.of_group(group_id).map(of_topic).collect()
     }
 
     /// Whether commits of this group are on their way: a fetch that requires stable offsets waits for them.
