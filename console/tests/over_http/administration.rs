@@ -177,6 +177,27 @@ async fn a_pause_reaches_the_connector_and_is_reported() {
     scene.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn of_simultaneous_resets_from_one_state_only_one_is_committed() {
+    let scene = prepared(WRITES).await;
+    for _ in 0..10 {
+        scene.commit("billing", "orders", 0).await;
+        let mut resets = Vec::new();
+        for offset in [1, 2] {
+            let mut reset =
+                json!({ "group": "billing", "topic": "orders", "to": { "offset": offset }, "dryRun": true });
+            reset["previewed"] =
+                scene.post("/api/group/reset-offsets", reset.clone()).await.json()["partitions"].take();
+            reset["dryRun"] = json!(false);
+            resets.push(scene.post("/api/group/reset-offsets", reset));
+        }
+        let statuses = Vec::from_iter(futures_util::future::join_all(resets).await.iter().map(|one| one.status));
+        let expected = if committed(&scene).await == 1 { [200, 409] } else { [409, 200] };
+        assert_eq!(statuses, expected);
+    }
+    scene.stop().await;
+}
+
 #[tokio::test]
 async fn a_reset_commits_the_previewed_offsets_unless_the_group_has_moved() {
     let scene = prepared(WRITES).await;

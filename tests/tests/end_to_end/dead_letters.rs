@@ -1,5 +1,7 @@
 //! Dead letters have a durable state, and a replay takes effect once.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::Rows;
 use pillion_test_kit::{Pillion, Program, http, wait_for};
@@ -466,5 +468,55 @@ async fn the_console_changes_only_the_letter_that_was_seen_and_reports_a_connect
     let timeline = run.get(&format!("/api/timeline?q={id}")).await?.body;
     let row = timeline["events"].as_array().into_iter().flatten().find(|event| event["kind"] == "outbox");
     assert_eq!(row.context("the timeline lacks the row")?["senderState"], "failed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replay_stops_waiting_for_a_locked_row_and_leaves_its_letter_open() -> Result<()> {
+    let outbox = Outbox::start().await?;
+    let replay = outbox.tool("dead-letter replay -c aggregatetype=t").arg(outbox.fail(1, "bad name", "'1'").await?);
+    outbox.sql.batch_execute("BEGIN; SELECT FROM outbox FOR UPDATE").await?;
+    let error = replay.fail().await?;
+    assert!(error.contains("lock timeout"), "{error}");
+    outbox.sql.batch_execute("ROLLBACK").await?;
+    assert_eq!(outbox.audit().await?, json!([0, 1, 0]));
+
+    replay.succeed().await?;
+    assert_eq!(outbox.audit().await?, json!([1, 0, 0]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_console_refuses_to_dismiss_a_letter_whose_replay_has_begun() -> Result<()> {
+    let postgres = Server::start().await?;
+    let run = Pillion::server("run --auto-init --set ui.login=false --set on.error=dead-letter --postgres");
+    let run = run.arg(postgres.url()).start().await?;
+    run.until_ready().await?;
+    let sql = postgres.connect().await?;
+    Rows::of("bad name").key("42").insert(&sql).await?;
+    open_letter(&run.cli("dead-letter list -J")).await?;
+    let console = run.console().await?;
+    let post = async |action: &str, correction: Value| {
+        let body = json!({ "connector": "default", "partition": 0, "offset": 0, "correction": correction });
+        http::request(console, "POST", &format!("/api/dead-letters/{action}"), &["x-pillion-console: 1"], Some(&body))
+            .await
+    };
+
+    sql.batch_execute("BEGIN; SELECT FROM outbox FOR UPDATE").await?;
+    let replay = post("replay", json!({ "columns": [["aggregatetype", "order"]] }));
+    let dismissal = async {
+        let waiting = "SELECT FROM pg_locks WHERE NOT granted";
+        wait_for("the replay's wait", || async { Ok(sql.query_opt(waiting, &[]).await?) }).await?;
+        // A dismissal that does not wait for the replay has this time to overtake it.
+        let release = async {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            Ok(sql.batch_execute("ROLLBACK").await?)
+        };
+        Ok(tokio::try_join!(post("dismiss", json!({})), release)?.0)
+    };
+    let (replayed, dismissed) = tokio::try_join!(replay, dismissal)?;
+    assert_eq!(replayed.status, 200, "{}", replayed.text);
+    assert_eq!(dismissed.status, 409, "{}", dismissed.text);
+    assert_eq!(run.cli("dead-letter list -J").json().await?["state"], "replayed");
     Ok(())
 }

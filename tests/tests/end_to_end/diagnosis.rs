@@ -107,8 +107,11 @@ async fn a_separate_connector_that_is_frozen_or_killed_is_not_reported_as_health
 
     connector.signal(Signal::STOP)?;
     assert_eq!(scene.reports("doctor", "failed   connector     not responding").await?, 1);
-    let status = scene.command("status").succeed().await?;
-    assert!(status.contains("connector default: not responding") && !status.contains("streaming"), "{status}");
+    // The shorter timeout ends before a silence can be noticed.
+    for command in ["status", "status --timeout 2s"] {
+        let status = scene.command(command).succeed().await?;
+        assert!(status.contains("connector default: not responding") && !status.contains("streaming"), "{status}");
+    }
     scene
         .client
         .batch_execute("create role blind login replication password 'blind'; grant select on outbox to blind")
