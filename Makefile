@@ -44,12 +44,13 @@ test: test-needs lint-text ## Run the linters and the short tier of tests; insta
 test-all: test-needs lint-text ## Run the linters and both tiers of tests; PART=1/3 runs the first of three parts
 	@CARGO="$(CARGO)" PART="$(PART)" .ci/test all
 
+# Some tests read ONLY to choose their brokers, so these two targets remove it from the environment.
 test-quick: ## Run the quick tests, which need no PostgreSQL, Java or root; omits the end-to-end tests; ONLY=part of a name
-	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
+	@env -u ONLY CARGO="$(CARGO)" .ci/test quick $(ONLY)
 
 test-named: ## Run the tests whose names contain the text of ONLY; takes them from either tier, and omits the other checks; ONLY="pruning:: year::"
 	@test -n "$(ONLY)" || { echo "Name the tests with ONLY=text, or run make test-all." >&2; exit 2; }
-	@CARGO="$(CARGO)" .ci/test named $(ONLY)
+	@env -u ONLY CARGO="$(CARGO)" .ci/test named $(ONLY)
 
 test-needs: ## Install the test dependencies, including PostgreSQL 15, 18 and 19; without root on Debian, it lists the missing packages
 	@bash .ci/test-needs
