@@ -43,7 +43,8 @@
 {skip_time} = coalesce(skipped_at, stored_at)
 
 -- Whether a row of the history has more than the mark of a repeat.
-{has_past} = (NOT is_repeat OR is_outcome_lost OR was_discarded OR failures + redeliveries > 0 OR was_handled IS NOT FALSE)
+{has_past} = (NOT is_repeat OR is_outcome_lost OR was_discarded OR failures + redeliveries > 0 OR was_handled IS NOT FALSE
+            OR forgotten_hash IS NOT NULL)
 
 {fingerprint} = {table_fingerprint}(e.topic, e.partition, e.record_offset, e.id, e.type)
 

@@ -25,11 +25,13 @@ pub struct History {
 /// and may have redelivered the event after it was handled.
 pub(super) fn json(database: &Database<'_>, fingerprint: &str, variant: &str, is_discarded: &str) -> String {
     let redeliveries = database.sql("{redeliveries}");
+    // An event can have any number of rows that only mark a repeat, and an index omits them.
+    let has_past = database.sql("{has_past}");
     format!(
         "(SELECT json_build_object('failures', coalesce(sum(h.failures), 0), 'redeliveries', coalesce(sum({redeliveries}), 0),
             'wasHandled', CASE WHEN bool_or(h.was_handled) THEN true WHEN count(h.was_handled) < count(*) THEN NULL
                 WHEN bool_or(h.was_discarded) OR ({is_discarded}) IS NOT TRUE THEN false END)
-         FROM {} h WHERE h.fingerprint = {fingerprint} AND h.variant = {variant})",
+         FROM {} h WHERE h.fingerprint = {fingerprint} AND h.variant = {variant} AND {has_past})",
         database.name("_history")
     )
 }

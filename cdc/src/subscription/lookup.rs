@@ -185,11 +185,14 @@ fn record_facts(database: &Database<'_>) -> String {
     let joins = database.sql(
         r#"CROSS JOIN LATERAL (SELECT {table_fingerprint}(k.topic, k.partition, k."offset", k.id, k.type) OFFSET 0) f (fingerprint)
         LEFT JOIN LATERAL (
-            SELECT h.variant, is_own AND h.is_repeat AND h.redeliveries = 0 AS is_repeat FROM {table_history} h,
-                LATERAL (SELECT h.partition = k.partition AND h.record_offset = k."offset"
-                    AND coalesce((extract(epoch FROM h.record_time) * 1000)::int8 = k.timestamp_ms, true)) o (is_own)
-            WHERE h.fingerprint = f.fingerprint AND (is_own OR h.is_repeat AND k.id IS NOT NULL)
-            ORDER BY is_own DESC, h.stored_at DESC LIMIT 1) traced ON true
+            SELECT h.variant, h.is_repeat AND h.redeliveries = 0 AS is_repeat FROM {table_history} h
+            WHERE h.fingerprint = f.fingerprint AND h.partition = k.partition AND h.record_offset = k."offset"
+                AND coalesce((extract(epoch FROM h.record_time) * 1000)::int8 = k.timestamp_ms, true)
+            ORDER BY h.stored_at DESC LIMIT 1) own ON true
+        CROSS JOIN LATERAL (
+            SELECT own.is_repeat, coalesce(own.variant, (
+                SELECT h.variant FROM {table_history} h WHERE h.fingerprint = f.fingerprint AND h.is_repeat AND k.id IS NOT NULL
+                ORDER BY h.stored_at DESC LIMIT 1)) AS variant OFFSET 0) traced
         LEFT JOIN LATERAL (
             SELECT CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END AS cause,
                 left(s.discard ->> 'reason', 501) AS reason

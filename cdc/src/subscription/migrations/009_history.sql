@@ -18,7 +18,8 @@ CREATE TABLE IF NOT EXISTS {table_history} (
     -- The hash that a reset has removed from the ids. It counts as one more redelivery once a delivery has stored it again.
     forgotten_hash uuid,
     stored_at     timestamptz NOT NULL DEFAULT now(),
-    PRIMARY KEY (fingerprint, variant, partition, record_offset)
+    -- A timeline knows a record's position, but not its variant.
+    PRIMARY KEY (fingerprint, partition, record_offset, variant)
 );
 
 IF to_regclass('{table_history_age}') IS NULL THEN
