@@ -276,6 +276,39 @@ async fn a_duplicate_is_told_from_its_original_also_in_one_batch_and_after_a_res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_is_recognized_on_a_page_without_its_original() -> Result<()> {
+    let console = Console::start("a1#1:Placed a1#1:Placed a1#1:Placed", "a1").await?;
+    console.scene.handle(TYPES).await?;
+    let page = console.get("/api/timeline?q=a&limit=2").await?;
+    let first = &page["events"][0]["consumers"][0];
+    assert_eq!(first["verdict"], "skipped as a duplicate (first copy: handled)");
+    assert!(first["isDuplicate"] == true && first["outcome"] == "handled", "{first}");
+    assert_eq!(page["events"][1]["consumers"][0]["verdict"], "skipped as a duplicate");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeline_does_not_read_all_repeats_of_an_event_for_each_of_them() -> Result<()> {
+    let console = Console::start("a1#1:Placed", "a1").await?;
+    console.scene.produce(&vec!["a1#1:Placed"; 2000].join(" ")).await?;
+    console.scene.until("SELECT next_offset FROM received_events_offsets", "2001").await?;
+    console.scene.database.batch_execute("ANALYZE received_events_history").await?;
+    let reads =
+        "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'received_events_history'";
+    let read_rows = async || anyhow::Ok(words(&console.scene.database, reads).await?.parse::<u64>()?);
+    let before = read_rows().await?;
+
+    assert_eq!(console.verdicts("a").await?.matches("skipped as a duplicate").count(), 200);
+    // A session reports its statistics when it ends.
+    let others =
+        "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%delivered' || '_from%' AND pid <> pg_backend_pid()";
+    console.scene.until(others, "0").await?;
+    let rows = read_rows().await? - before;
+    assert!((200..100_000).contains(&rows), "{rows} rows were read");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_republished_record_that_has_delivered_its_event_is_no_duplicate_after_a_reset() -> Result<()> {
     let console = Console::start("b1#9:Placed", "b1").await?;
     console.scene.handle(TYPES).await?;

@@ -35,7 +35,8 @@ pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events
             None if facts.is_repeat && is_copy(event, events) => {
                 Consumer { is_duplicate: true, ..Consumer::new("subscription", name, "passed") }
             }
-            None => Consumer { history, ..of_passed(name, event, facts, &found) },
+            // The first copy has expired or is on another page, so this record shows what became of the event.
+            None => Consumer { history, is_duplicate: facts.is_repeat, ..of_passed(name, event, facts, &found) },
         };
         let consumers = &mut events[index].consumers;
         consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
@@ -60,7 +61,7 @@ fn is_row_of(waiting: &WaitingEvent, event: &Event) -> bool {
         && event.offset == Some(waiting.offset)
 }
 
-/// Whether another record had the event first. A delivery also skips an event's only record in a rebuilt topic.
+/// Whether the event's first record is among `events`, or the record says that it is a copy.
 fn is_copy(event: &Event, events: &[Event]) -> bool {
     let is_original = |other: &Event| {
         other.sought.is_some()
