@@ -8,11 +8,15 @@ use pillion_test_kit::postgres::Rows;
 use crate::diagnosis::Scene;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_hangs_does_not_hide_the_rows_of_the_others() -> Result<()> {
+async fn a_server_that_hangs_does_not_hide_the_rows_of_the_others() -> Result<()> {
     // The kernel completes each connection to this listener, and nothing ever responds.
     let hanging = TcpListener::bind("127.0.0.1:0")?;
-    let url = format!("postgresql://service@{}/billing", hanging.local_addr()?);
-    let scene = Scene::new(&format!("[connector.billing]\npostgres.url = '{url}'\nslot.name = 'billing'")).await?;
+    let address = hanging.local_addr()?;
+    let section = |number| {
+        let name = format!("billing{number}");
+        format!("[connector.{name}]\npostgres.url = 'postgresql://service@{address}/{name}'\nslot.name = '{name}'\n")
+    };
+    let scene = Scene::new(&String::from_iter((0..20).map(section))).await?;
     scene.command("outbox init --apply --connector default").succeed().await?;
     Rows::of("order").key("42").insert(&scene.client).await?;
     let mut broker = scene.command("broker").start().await?;
@@ -21,6 +25,6 @@ async fn a_database_that_hangs_does_not_hide_the_rows_of_the_others() -> Result<
     let row = timeline["events"].get(0).with_context(|| format!("the row is missing: {timeline}"))?;
     assert_eq!(row["kind"], "outbox");
     assert_eq!(row["sender"], "default");
-    assert!(timeline["notes"].to_string().contains("/billing: there was no response in time"), "{timeline}");
+    assert!(timeline["notes"].to_string().contains("and 37 more: there was no response in time"), "{timeline}");
     broker.terminate().await
 }

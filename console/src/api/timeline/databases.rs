@@ -1,42 +1,153 @@
 //! Adds what only the databases know: scheduled events, outbox rows without a record, and subscriptions' waiting events.
-//!
-//! The databases are read concurrently, so that one that hangs does not use up the time of the others.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use futures_util::{StreamExt, stream};
+use futures_util::StreamExt;
+use pillion_cdc::Connector;
 use pillion_cdc::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
-use pillion_cdc::subscription::{are_undone, received};
+use pillion_cdc::subscription::{Received, Sought, SubscriptionConfig, are_undone, received};
 use pillion_client::{AclOperation, Client, TopicListing};
 use pillion_trace_context::redact;
 use tokio::time::{Instant, timeout_at};
 
 use super::event::{beginning, shortened_text};
+use super::servers::{read_all, server_of};
 use super::subscriptions::merge;
-use super::{CONCURRENT_READS_MAX, Event, Lookup, STEP_TIME_MAX, Timeline};
+use super::tables::{ROWS_MAX, Table, Tables};
+use super::{Event, Lookup, STEP_TIME_MAX, Timeline};
 use crate::api::change::plain_key;
 
-/// The rows of one table that are shown without a record, and of all tables.
-const ROWS_MAX: usize = 50;
-const ALL_ROWS_MAX: usize = 150;
+/// A table to read. A connector comes with its name.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Subscription(&'a SubscriptionConfig),
+    Scheduled(&'a str, &'a Connector),
+    Outbox(&'a str, &'a Connector),
+}
+
+/// The result of reading a [`Source`].
+enum Found<'a> {
+    /// A subscription's name, and its facts about the records.
+    Received(&'a str, Received),
+    /// The events that have no record.
+    Unsent(Vec<Event>),
+}
+
+/// The parameters that all reads share.
+#[derive(Clone, Copy)]
+struct Query<'a> {
+    term: Term<'a>,
+    sought: &'a [Sought],
+    /// The ids of the records, whose outbox rows are left out.
+    published_ids: &'a [String],
+    deadline: Instant,
+}
 
 pub(super) async fn add(lookup: &Lookup, client: &Client, topics: &[TopicListing], timeline: &mut Timeline) {
-    let term = Term {
-        text: &lookup.term,
-        key: &plain_key(&lookup.term),
-        prefix: beginning(&lookup.term),
-        limit: ROWS_MAX + 1,
-    };
     if lookup.denied.hides(None) {
         timeline.note("Rows are not shown if an ACL denies you their topic, or if their topic is unknown.");
     }
+    let sought = Vec::from_iter(timeline.events.iter().filter_map(|event| event.sought.clone()));
     // A dead letter does not stand for its row, because a replay writes the row again and the connector may wait at it.
     let records = timeline.events.iter().filter(|event| event.kind == "record");
-    let published_ids: Vec<_> = records.filter_map(|event| event.id.clone()).collect();
-    let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, lookup, timeline };
-    reader.add_subscriptions(client, topics, term).await;
-    reader.add_senders_rows(term, &published_ids).await;
+    let published_ids = Vec::from_iter(records.filter_map(|event| event.id.clone()));
+    let key = plain_key(&lookup.term);
+    let query = Query {
+        term: Term { text: &lookup.term, key: &key, prefix: beginning(&lookup.term), limit: ROWS_MAX + 1 },
+        sought: &sought,
+        published_ids: &published_ids,
+        deadline: Instant::now() + 2 * STEP_TIME_MAX,
+    };
+    if !lookup.subscriptions.is_empty() && !sought.is_empty() {
+        mark_undone(client, topics, query, timeline).await;
+    }
+
+    let reads = sources(lookup, timeline).into_iter().enumerate().map(|(number, source)| {
+        let table = source.table(number);
+        (table.server.clone(), async move { (table, source.read(query).await) })
+    });
+    let mut results = read_all(reads.collect());
+    let mut tables = Tables::default();
+    while let Some((table, result)) = results.next().await {
+        let mut events = match result {
+            Ok(Found::Received(name, found)) => {
+                let mut others = merge(name, found, topics, &mut timeline.events);
+                others.retain(|event| lookup.topics.is_empty() || lookup.topics.contains(&event.source));
+                others
+            }
+            Ok(Found::Unsent(events)) => events,
+            Err(reason) => {
+                tables.add_failure(table, reason);
+                continue;
+            }
+        };
+        let has_more = events.len() > ROWS_MAX;
+        events.retain(|event| lookup.has_on_page(event, timeline.resume.as_ref()));
+        // Rows that are all on other pages do not make this one incomplete.
+        let is_cut = has_more && !events.is_empty();
+        events.retain(|event| !lookup.denied.hides(event.topic.as_deref()));
+        tables.add(table, events, is_cut);
+    }
+    tables.finish(timeline);
+    // The responses came in any order. Groups keep their places before the subscriptions.
+    for event in &mut timeline.events {
+        event.consumers.sort_by_cached_key(|one| (one.kind == "subscription").then(|| one.name.clone()));
+    }
+}
+
+fn sources<'a>(lookup: &'a Lookup, timeline: &mut Timeline) -> Vec<Source<'a>> {
+    let mut sources = Vec::from_iter(lookup.subscriptions.iter().map(|config| Source::Subscription(config)));
+    for (name, config) in lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled()) {
+        sources.push(Source::Scheduled(name, config));
+        // Otherwise the rows of records that were left out on purpose would look unpublished.
+        if lookup.topics.is_empty() && timeline.omitted == 0 && lookup.resume.is_none() {
+            sources.push(Source::Outbox(name, config));
+        } else {
+            timeline.note("The outbox was not checked for unpublished rows, because some records are left out.");
+        }
+    }
+    sources
+}
+
+impl<'a> Source<'a> {
+    fn table(self, number: usize) -> Table {
+        let (name, database) = match self {
+            Self::Subscription(config) => (format!("subscription {}", config.name), &config.postgres),
+            Self::Scheduled(_, config) => (format!("the scheduled events in {}", config.postgres), &config.postgres),
+            Self::Outbox(_, config) => (format!("the outbox in {}", config.postgres), &config.postgres),
+        };
+        Table { number, name, server: server_of(database) }
+    }
+
+    async fn read(self, Query { term, sought, published_ids, deadline }: Query<'_>) -> Result<Found<'a>, String> {
+        let unsent = |sender: &str, kind, row| Event { sender: Some(sender.to_owned()), ..event(kind, row) };
+        Ok(match self {
+            Self::Subscription(config) => {
+                Found::Received(&config.name, within(deadline, Box::pin(received(config, term, sought))).await?)
+            }
+            Self::Scheduled(name, config) => {
+                let rows = within(deadline, Box::pin(scheduled_rows(config, term))).await?;
+                let timer =
+                    |row: Row| Event { state: scheduled_state(row.error.as_deref()), ..unsent(name, "scheduled", row) };
+                Found::Unsent(rows.into_iter().map(timer).collect())
+            }
+            Self::Outbox(name, config) => {
+                let rows = within(deadline, Box::pin(outbox_rows(config, term, published_ids))).await?;
+                Found::Unsent(rows.into_iter().map(|row| unsent(name, "outbox", row)).collect())
+            }
+        })
+    }
+}
+
+async fn mark_undone(client: &Client, topics: &[TopicListing], query: Query<'_>, timeline: &mut Timeline) {
+    match within(query.deadline, Box::pin(are_undone(client, topics, query.sought))).await {
+        Ok(undone) => {
+            let records = timeline.events.iter_mut().filter(|event| event.sought.is_some());
+            records.zip(undone).for_each(|(event, is_undone)| event.is_undone = is_undone);
+        }
+        Err(reason) => timeline.note(&format!("Could not read the list of undone events: {reason}.")),
+    }
 }
 
 /// Marks the outbox rows whose records the user could not have found.
@@ -67,92 +178,6 @@ async fn within<T>(deadline: Instant, query: impl Future<Output = Result<T, impl
     match timeout_at(deadline.min(Instant::now() + STEP_TIME_MAX), query).await {
         Ok(result) => result.map_err(|error| redact::text(&error.to_string())),
         Err(_) => Err("there was no response in time".to_owned()),
-    }
-}
-
-/// Bounds the time and the rows of all queries.
-struct Reader<'a> {
-    deadline: Instant,
-    room: usize,
-    lookup: &'a Lookup,
-    timeline: &'a mut Timeline,
-}
-
-impl Reader<'_> {
-    async fn add_subscriptions(&mut self, client: &Client, topics: &[TopicListing], term: Term<'_>) {
-        let lookup = self.lookup;
-        let deadline = self.deadline;
-        let sought = &Vec::from_iter(self.timeline.events.iter().filter_map(|event| event.sought.clone()));
-        if !lookup.subscriptions.is_empty() && !sought.is_empty() {
-            let undone = within(deadline, Box::pin(are_undone(client, topics, sought))).await;
-            let undone = self.note_failure("the list of undone events", undone).unwrap_or_default();
-            let records = self.timeline.events.iter_mut().filter(|event| event.sought.is_some());
-            records.zip(undone).for_each(|(event, is_undone)| event.is_undone = is_undone);
-        }
-        let reads = Vec::from_iter(lookup.subscriptions.iter().map(|config| async move {
-            (&config.name, within(deadline, Box::pin(received(config, term, sought))).await)
-        }));
-        let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX);
-        while let Some((name, found)) = results.next().await {
-            let source = format!("subscription {name}");
-            let Some(found) = self.note_failure(&source, found) else { continue };
-            let mut others = merge(name, found, topics, &mut self.timeline.events);
-            others.retain(|event| lookup.topics.is_empty() || lookup.topics.contains(&event.source));
-            self.add(&source, others);
-        }
-        // The responses came in any order. Groups keep their places before the subscriptions.
-        for event in &mut self.timeline.events {
-            event.consumers.sort_by_cached_key(|one| (one.kind == "subscription").then(|| one.name.clone()));
-        }
-    }
-
-    /// Adds the scheduled events, and the outbox rows that have none of the `published_ids`.
-    async fn add_senders_rows(&mut self, term: Term<'_>, published_ids: &[String]) {
-        let lookup = self.lookup;
-        let deadline = self.deadline;
-        // Otherwise the rows of records that were left out on purpose would look unpublished.
-        let reads_outbox = lookup.topics.is_empty() && self.timeline.omitted == 0 && lookup.resume.is_none();
-        let outboxes = lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled());
-        let reads = Vec::from_iter(outboxes.map(|(name, config)| async move {
-            let scheduled = within(deadline, Box::pin(scheduled_rows(config, term))).await;
-            let unpublished = match reads_outbox {
-                true => within(deadline, Box::pin(outbox_rows(config, term, published_ids))).await,
-                false => Ok(Vec::new()),
-            };
-            (name, &config.postgres, scheduled, unpublished)
-        }));
-        if !reads_outbox && !reads.is_empty() {
-            self.timeline.note("The outbox was not checked for unpublished rows, because some records are left out.");
-        }
-        let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX);
-        while let Some((name, database, scheduled, unpublished)) = results.next().await {
-            let unsent = |kind, row| Event { sender: Some(name.clone()), ..event(kind, row) };
-            let timer = |row: Row| Event { state: scheduled_state(row.error.as_deref()), ..unsent("scheduled", row) };
-            let source = format!("the scheduled events in {database}");
-            let rows = self.note_failure(&source, scheduled).unwrap_or_default();
-            self.add(&source, rows.into_iter().map(timer).collect());
-            let source = format!("the outbox in {database}");
-            let rows = self.note_failure(&source, unpublished).unwrap_or_default();
-            self.add(&source, rows.into_iter().map(|row| unsent("outbox", row)).collect());
-        }
-    }
-
-    fn note_failure<T>(&mut self, source: &str, result: Result<T, String>) -> Option<T> {
-        result.inspect_err(|reason| self.timeline.note(&format!("Could not read {source}: {reason}."))).ok()
-    }
-
-    fn add(&mut self, source: &str, mut events: Vec<Event>) {
-        let is_cut = events.len() > ROWS_MAX;
-        events.retain(|event| self.lookup.has_on_page(event, self.timeline.resume.as_ref()));
-        // Rows that are all on other pages do not make this one incomplete.
-        let is_cut = is_cut && !events.is_empty();
-        events.retain(|event| !self.lookup.denied.hides(event.topic.as_deref()));
-        let shown = events.len().min(ROWS_MAX).min(self.room);
-        if is_cut || shown < events.len() {
-            self.timeline.note(&format!("Only {shown} rows of {source} are shown."));
-        }
-        self.room -= shown;
-        self.timeline.events.extend(events.into_iter().take(shown));
     }
 }
 

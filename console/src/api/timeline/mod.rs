@@ -10,7 +10,9 @@ mod partition;
 mod place;
 mod placement;
 mod senders;
+mod servers;
 mod subscriptions;
+mod tables;
 mod topics;
 mod wording;
 
@@ -41,8 +43,6 @@ use crate::viewer::Role;
 /// The time for each step after the search: the groups, the databases, and the dead letters' states.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 const SENDERS_TIME_MAX: Duration = Duration::from_secs(3);
-/// The most services that are read at a time. Each read has a connection of its own.
-const CONCURRENT_READS_MAX: usize = 8;
 const CONSOLE_SEARCH_TIME: Duration = Duration::from_secs(5);
 const CONSOLE_EVENTS_MAX: usize = 200;
 const TERM_BYTES_MAX: usize = 1024;

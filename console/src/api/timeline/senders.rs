@@ -8,11 +8,14 @@ use pillion_cdc::publish::authorship::own_producer_ids;
 use pillion_client::{Client, TopicListing};
 
 use super::event::beginning;
-use super::{CONCURRENT_READS_MAX, Event, Lookup};
+use super::servers::{read_all, server_of};
+use super::{Event, Lookup};
 use crate::api::change::plain_key;
 
 /// The rows of one outbox that are compared with the records.
 const ROWS_MAX: usize = 200;
+/// The progress topics that are read at a time.
+const CONCURRENT_READS_MAX: usize = 8;
 
 /// Sets the senders. `progress_topics` are those that the user may describe.
 pub(super) async fn add(lookup: &Lookup, client: &Client, progress_topics: &[TopicListing], events: &mut [Event]) {
@@ -48,10 +51,11 @@ async fn add_by_row(lookup: &Lookup, events: &mut [Event]) {
     let term =
         Term { text: &lookup.term, key: &plain_key(&lookup.term), prefix: beginning(&lookup.term), limit: ROWS_MAX };
     let outboxes = lookup.connectors.iter().filter(|(_, config)| !config.capture.is_enabled());
-    let reads = Vec::from_iter(outboxes.map(|(name, config)| async move {
-        (name, Box::pin(outbox_rows(config, term, &[])).await.unwrap_or_default())
-    }));
-    let mut results = stream::iter(reads).buffer_unordered(CONCURRENT_READS_MAX);
+    let reads = outboxes.map(|(name, config)| {
+        let read = async move { (name, Box::pin(outbox_rows(config, term, &[])).await.unwrap_or_default()) };
+        (server_of(&config.postgres), read)
+    });
+    let mut results = read_all(reads.collect());
     let mut claims = Vec::new();
     while let Some((name, mut rows)) = results.next().await {
         // Once a row's own record is known, another one with its id is some other producer's copy.
