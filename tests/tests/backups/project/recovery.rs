@@ -233,3 +233,19 @@ pub(super) async fn move_by_dump(project: &mut Project) -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overlap_of_one_key_is_recovered_in_order_and_reported_by_a_promoted_server() -> Result<()> {
+    let mut project = Project::new("track_commit_timestamp=on", "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let slow = project.orders().await?;
+    slow.batch_execute(&format!("BEGIN; {} VALUES ('order', 'k', 'Placed', '5')", super::INSERT)).await?;
+    project.send(4..=4).await?;
+    slow.batch_execute("COMMIT").await?;
+    project.replace_server(project.copy_server().await?);
+
+    // The rows look exactly as if the later commit had been an update.
+    let running = project.run().await?;
+    project.assert_delivered(&running, 5).await?;
+    until_problems(&running, |list| list.contains("1 of the rows may be out of order")).await.map(drop)
+}
