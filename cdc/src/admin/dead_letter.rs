@@ -118,6 +118,11 @@ pub enum WriteBackError {
     /// The stored row is not the one whose values the user has seen.
     #[error("the event's outbox row has been changed or deleted since its values were shown")]
     Changed,
+    /// The wait for a lock has timed out.
+    #[error(
+        "another transaction holds a lock on the outbox or on the event's row, so nothing was replayed. End that transaction, which pg_stat_activity shows, and replay the letter again"
+    )]
+    Locked,
     /// PostgreSQL has rejected a statement, for this reason.
     #[error("PostgreSQL rejected the replay: {0}")]
     Rejected(String),
@@ -129,6 +134,9 @@ pub enum WriteBackError {
 impl From<ControlError> for WriteBackError {
     fn from(error: ControlError) -> WriteBackError {
         let Some(rejection) = error.rejection() else { return WriteBackError::Control(error) };
+        if *rejection.code() == SqlState::LOCK_NOT_AVAILABLE {
+            return WriteBackError::Locked;
+        }
         // The detail of a data exception explains the invalid value. That of other errors can quote a whole row.
         match rejection.detail().filter(|_| rejection.code().code().starts_with("22")) {
             Some(detail) => WriteBackError::Rejected(format!("{}. {detail}", rejection.message())),

@@ -217,7 +217,9 @@ impl From<LetterError> for ApiError {
                 StatusCode::CONFLICT,
                 format!("{error}, so nothing was written. Open the form again to see the current values"),
             ),
-            LetterError::Interrupted => ApiError::new(StatusCode::CONFLICT, error.to_string()),
+            LetterError::Interrupted | LetterError::Row(WriteBackError::Locked) => {
+                ApiError::new(StatusCode::CONFLICT, error.to_string())
+            }
             LetterError::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, with_causes(&error)),
             LetterError::Row(WriteBackError::Control(_)) | LetterError::Cluster(_) => ApiError::upstream(&error),
             LetterError::Refused(_) | LetterError::Row(_) => ApiError::bad(error.to_string()),

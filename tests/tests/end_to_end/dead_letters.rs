@@ -477,7 +477,7 @@ async fn a_replay_stops_waiting_for_a_locked_row_and_leaves_its_letter_open() ->
     let replay = outbox.tool("dead-letter replay -c aggregatetype=t").arg(outbox.fail(1, "bad name", "'1'").await?);
     outbox.sql.batch_execute("BEGIN; SELECT FROM outbox FOR UPDATE").await?;
     let error = replay.fail().await?;
-    assert!(error.contains("lock timeout"), "{error}");
+    assert!(error.contains("holds a lock") && error.contains("replay the letter again"), "{error}");
     outbox.sql.batch_execute("ROLLBACK").await?;
     assert_eq!(outbox.audit().await?, json!([0, 1, 0]));
 

@@ -14,7 +14,6 @@ use tokio::time::timeout_at;
 
 use super::console::{self, ConsoleAccess, Overview};
 use crate::cli::dead_letter::open_letters;
-use crate::cli::duration;
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 use crate::config::CAPTURE;
 
@@ -142,7 +141,7 @@ impl Connector {
         let deadline = tokio::time::Instant::now() + limit;
         let mut health = match timeout_at(deadline, health::health(&config)).await {
             Ok(health) => health.map_err(|error| format!("{:#}", anyhow::Error::new(error))),
-            Err(_) => Err(format!("its database or its cluster did not respond within {}", duration::text(limit))),
+            Err(_) => Err(format!("its database or its cluster did not respond within {limit:?} (--timeout)")),
         };
         let has_timed_out = tokio::time::Instant::now() >= deadline;
         let open_letters = match &mut health {
