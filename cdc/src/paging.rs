@@ -52,7 +52,7 @@ pub struct Page<T> {
 #[derive(Deserialize)]
 pub(crate) struct Found<T> {
     cursor: Cursor,
-    /// `None` if the row does not match, and only marks the end of its window.
+    /// `None` if it only marks the end of its window.
     event: Option<T>,
     ends_window: bool,
 }
@@ -115,13 +115,16 @@ impl<T> Pager<T> {
     /// For one of them, `e`, `cursor` is a list of three values, `is_match` a condition, and `fields` a select list.
     pub(crate) fn statements(&self, rows: &str, cursor: &str, is_match: &str, fields: &str) -> String {
         let (window_rows, found_max) = (self.window_rows, self.limit + 1);
+        let position = format!("'cursor', ARRAY[{cursor}]::text[]");
+        // A second pass finds the window's end, usually in an index alone. That is faster than numbering the rows.
         format!(
             "{LOOKUP} SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
              SELECT to_json(ARRAY(
-                SELECT json_build_object('cursor', ARRAY[{cursor}]::text[], 'ends_window', e.place = {window_rows},
-                    'event', CASE WHEN {is_match} THEN (SELECT to_json(fields.*) FROM (SELECT {fields}) fields) END)
-                FROM (SELECT *, row_number() OVER () AS place FROM ({rows} LIMIT {window_rows}) e) e
-                WHERE {is_match} OR e.place = {window_rows} LIMIT {found_max}))"
+                SELECT json_build_object({position}, 'ends_window', false, 'event', (SELECT to_json(fields.*) FROM (SELECT {fields}) fields))
+                FROM ({rows} LIMIT {window_rows}) e WHERE {is_match}
+                UNION ALL
+                SELECT json_build_object({position}, 'ends_window', true) FROM ({rows} OFFSET {window_rows} - 1 LIMIT 1) e
+                LIMIT {found_max}))"
         )
     }
 

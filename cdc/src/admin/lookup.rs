@@ -12,6 +12,9 @@ use crate::router::context::column_names;
 use crate::shortened;
 use crate::source::stored::Chronology;
 
+/// The length of a UUID as text.
+const UUID_LENGTH: usize = 36;
+
 /// The subject of a lookup.
 #[derive(Debug, Clone, Copy)]
 pub struct Term<'a> {
@@ -111,7 +114,13 @@ impl Term<'_> {
         let has_prefix = self.prefix.map(literal).map_or("false".to_owned(), |prefix| {
             format!("starts_with({key}, {prefix}) OR starts_with({id}, {prefix})")
         });
-        (fields, format!("({key} IN ({text}, {plain}) OR {id} IN ({text}, {lower}) OR {in_trace} OR {has_prefix})"))
+        // Converting every UUID to text would double the time of a search for a key.
+        let may_be_id = match self.text.len() {
+            UUID_LENGTH => "true".to_owned(),
+            _ => format!("pg_typeof({}) <> 'uuid'::regtype", identifier(columns[1])),
+        };
+        let has_id = format!("{may_be_id} AND {id} IN ({text}, {lower})");
+        (fields, format!("({key} IN ({text}, {plain}) OR {has_id} OR {in_trace} OR {has_prefix})"))
     }
 }
 
