@@ -326,7 +326,7 @@ test-kubernetes: ## Run the manifests and the chart through rollouts and full an
 	python3 tests/kubernetes/run.py $(ONLY)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-fan-out bench-workers bench-backlogs bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
+.PHONY: build-bench bench bench-console bench-fan-out bench-workers bench-backlogs bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -385,6 +385,10 @@ bench-backlogs: ## Measure the pages and CPU time of a take beside each kind of 
 bench-fan-out: ## Measure what an event costs PostgreSQL with ten services and with two, if one handles it; ROUNDS=3, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@BENCHMARK=fan_out.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ROUNDS),--rounds $(ROUNDS))
+
+bench-console: ## Time the console's searches beside kcat and psql; needs kcat; ROUNDS=5, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@BENCHMARK=console.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ROUNDS),--rounds $(ROUNDS))
 
 bench-view: ## Compare transaction.visibility=committed with the same build without it; needs kcat; ROUNDS=5, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
