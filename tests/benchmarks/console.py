@@ -18,6 +18,7 @@ from measuring import print_comparison
 SERVICES = ["orders", "billing"]
 TOPIC = "outbox.event.order"
 LETTERS = "outbox.dead-letter"
+COUNT = "SELECT count(*) FROM pillion.received_events"
 SEND = """INSERT INTO pillion.outbox (aggregatetype, aggregateid, type, payload)
     SELECT %s, %s || n || '.', 'Placed', jsonb_build_object('customer', 'customer-' || n || '.', 'note', repeat(md5(n::text), 7))
     FROM generate_series(1, %s) n"""
@@ -51,8 +52,7 @@ class Project:
             sender.execute(SEND, ["order", "order-", size])
         for url in self.urls.values():
             with connect(url) as receiver:
-                count = "SELECT count(*) FROM pillion.received_events"
-                wait_for("the events", lambda: receiver.execute(count).fetchone()[0] == size, seconds=600, pause=1)
+                wait_for("the events", lambda: receiver.execute(COUNT).fetchone()[0] == size, seconds=600, pause=1)
                 receiver.execute("VACUUM ANALYZE")
 
     def pages(self, path, items, **parameters):
