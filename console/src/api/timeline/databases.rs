@@ -84,9 +84,9 @@ pub(super) async fn add(lookup: &Lookup, client: &Client, topics: &[TopicListing
         };
         let has_more = events.len() > ROWS_MAX;
         events.retain(|event| lookup.has_on_page(event, timeline.resume.as_ref()));
-        // Rows that are all on other pages do not make this one incomplete.
-        let is_cut = has_more && !events.is_empty();
         events.retain(|event| !lookup.denied.hides(event.topic.as_deref()));
+        // Rows that are all hidden or on other pages do not make this one incomplete.
+        let is_cut = has_more && !events.is_empty();
         tables.add(table, events, is_cut);
     }
     tables.finish(timeline);
