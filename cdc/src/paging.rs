@@ -116,7 +116,7 @@ impl<T> Pager<T> {
     pub(crate) fn statements(&self, rows: &str, cursor: &str, is_match: &str, fields: &str) -> String {
         let (window_rows, found_max) = (self.window_rows, self.limit + 1);
         let position = format!("'cursor', ARRAY[{cursor}]::text[]");
-        // A second pass finds the window's end, usually in an index alone. That is faster than numbering the rows.
+        // A second pass finds the window's end. In a large table of waiting events, that is faster than numbering the rows.
         format!(
             "{LOOKUP} SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;
              SELECT to_json(ARRAY(

@@ -120,7 +120,7 @@ pub enum WriteBackError {
     Changed,
     /// The wait for a lock has timed out.
     #[error(
-        "another transaction holds a lock on the outbox or on the event's row, so nothing was replayed. End that transaction, which pg_stat_activity shows, and replay the letter again"
+        "another transaction holds a lock that the replay needs, such as that of the event's row, so nothing was replayed. End that transaction, which pg_stat_activity shows, and replay the letter again"
     )]
     Locked,
     /// PostgreSQL has rejected a statement, for this reason.
