@@ -37,6 +37,8 @@ pub struct RecordFacts {
     pub reason: Option<String>,
     /// Whether a delivery has skipped this record because another one had delivered the event. That also happens in a rebuilt topic.
     pub is_repeat: bool,
+    /// Whether it is a repeat of an event that is still waiting.
+    pub has_waiting_copy: bool,
     /// Whether its event was repeated after the traces of its outcome had expired.
     pub is_outcome_lost: bool,
     /// The past of its event.
@@ -143,7 +145,11 @@ pub async fn received(config: &SubscriptionConfig, term: Term<'_>, sought: &[Sou
     let query = format!(
         r#"{LOOKUP} WITH known AS (
             SELECT * FROM ROWS FROM (json_to_recordset({}) AS (topic text, partition int, "offset" int8, timestamp_ms int8, id text, type text))
-            WITH ORDINALITY)
+            WITH ORDINALITY),
+        -- This scans the table, and runs only if a record is a repeat.
+        with_waiting_id AS MATERIALIZED (
+            SELECT ordinality FROM known k WHERE EXISTS (
+                SELECT FROM {table} e WHERE e.topic = k.topic AND e.id = k.id AND coalesce(e.type, '') = coalesce(k.type, '')))
         SELECT json_build_object(
             'offsets', ARRAY(SELECT json_build_array(topic, topic_id, partition, next_offset) FROM {offsets} WHERE {is_of_known}),
             'delivered_from', ARRAY(SELECT json_build_array(topic, partition, min(next_offset)) FROM {checkpoints}
@@ -192,7 +198,7 @@ fn record_facts(database: &Database<'_>) -> String {
         CROSS JOIN LATERAL (
             SELECT own.is_repeat, coalesce(own.variant, (
                 SELECT h.variant FROM {table_history} h WHERE h.fingerprint = f.fingerprint AND h.is_repeat AND k.id IS NOT NULL
-                ORDER BY h.stored_at DESC LIMIT 1)) AS variant OFFSET 0) traced
+                ORDER BY h.partition DESC, h.record_offset DESC LIMIT 1)) AS variant OFFSET 0) traced
         LEFT JOIN LATERAL (
             SELECT CASE WHEN s.is_discarded THEN 'discarded' WHEN {is_set_aside} THEN 'set-aside' ELSE 'ignored' END AS cause,
                 left(s.discard ->> 'reason', 501) AS reason
@@ -203,6 +209,7 @@ fn record_facts(database: &Database<'_>) -> String {
     );
     format!(
         "ARRAY(SELECT json_build_object('skipped', skip.cause, 'reason', skip.reason, 'is_repeat', traced.is_repeat IS TRUE, 'history', {history},
+            'has_waiting_copy', CASE WHEN traced.is_repeat THEN k.ordinality IN (TABLE with_waiting_id) ELSE false END,
             'is_outcome_lost', EXISTS (SELECT FROM {} h WHERE h.fingerprint = f.fingerprint AND h.is_outcome_lost OFFSET 0))
          FROM known k {joins} ORDER BY k.ordinality)",
         database.name("_history")

@@ -281,31 +281,56 @@ async fn a_duplicate_is_recognized_on_a_page_without_its_original() -> Result<()
     console.scene.handle(TYPES).await?;
     let page = console.get("/api/timeline?q=a&limit=2").await?;
     let first = &page["events"][0]["consumers"][0];
-    assert_eq!(first["verdict"], "skipped as a duplicate (first copy: handled)");
+    assert_eq!(first["verdict"], "skipped as a duplicate; first copy: handled");
     assert!(first["isDuplicate"] == true && first["outcome"] == "handled", "{first}");
     assert_eq!(page["events"][1]["consumers"][0]["verdict"], "skipped as a duplicate");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeline_does_not_read_all_repeats_of_an_event_for_each_of_them() -> Result<()> {
+async fn a_duplicate_does_not_call_a_first_copy_handled_that_waits_beyond_the_rows_that_are_read() -> Result<()> {
+    let payloads = Vec::from_iter((1..=60).map(|number| format!("a{number}")));
+    let records = Vec::from_iter(payloads.iter().zip(1..).map(|(payload, id)| format!("{payload}#{id}:Placed")));
+    let console = Console::start(&records.join(" "), &payloads.join(" ")).await?;
+    console.scene.produce("a60#60:Placed").await?;
+    console.scene.until("SELECT next_offset FROM received_events_offsets", "61").await?;
+    let page = console.get("/api/timeline?q=a&limit=1").await?;
+    let events = page["events"].as_array().context("no events")?;
+    let copy = &events.iter().find(|event| event["offset"] == 60).context("no duplicate")?["consumers"][0];
+    assert_eq!(copy["verdict"], "skipped as a duplicate; first copy: outcome unknown");
+    assert!(text(&copy["detail"]).contains("waits under another record"), "{copy}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeline_does_not_read_all_repeats_of_an_event_for_each_record() -> Result<()> {
     let console = Console::start("a1#1:Placed", "a1").await?;
-    console.scene.produce(&vec!["a1#1:Placed"; 2000].join(" ")).await?;
-    console.scene.until("SELECT next_offset FROM received_events_offsets", "2001").await?;
-    console.scene.database.batch_execute("ANALYZE received_events_history").await?;
+    let (scene, repeats) = (&console.scene, |count| vec!["a1#1:Placed"; count].join(" "));
+    scene.produce(&repeats(2000)).await?;
+    scene.produce(&Vec::from_iter((2..202).map(|id| format!("b{id}#{id}:Placed"))).join(" ")).await?;
+    scene.until("SELECT next_offset FROM received_events_offsets", "2201").await?;
+    scene.database.batch_execute("ANALYZE received_events_history").await?;
     let reads =
         "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'received_events_history'";
-    let read_rows = async || anyhow::Ok(words(&console.scene.database, reads).await?.parse::<u64>()?);
-    let before = read_rows().await?;
+    let read_rows = async || anyhow::Ok(words(&scene.database, reads).await?.parse::<u64>()?);
+    let check = async |key: &str, verdict: &str| {
+        let before = read_rows().await?;
+        assert_eq!(console.verdicts(key).await?.matches(verdict).count(), 200);
+        // A session reports its statistics when it ends.
+        let sessions = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%WITH known' || ' AS%' AND pid <> pg_backend_pid()";
+        scene.until(sessions, "0").await?;
+        let rows = read_rows().await? - before;
+        assert!(rows < 100_000, "{rows} rows were read for the records that are {verdict}");
+        anyhow::Ok(rows)
+    };
+    assert!(check("a", "skipped as a duplicate").await? >= 200, "the statistics do not show the timeline's reads");
+    check("b", "waiting for a worker").await?;
 
-    assert_eq!(console.verdicts("a").await?.matches("skipped as a duplicate").count(), 200);
-    // A session reports its statistics when it ends.
-    let others =
-        "SELECT count(*) FROM pg_stat_activity WHERE query LIKE '%delivered' || '_from%' AND pid <> pg_backend_pid()";
-    console.scene.until(others, "0").await?;
-    let rows = read_rows().await? - before;
-    assert!((200..100_000).contains(&rows), "{rows} rows were read");
-    Ok(())
+    // The delivery waits for this row, so the next repeats have no history.
+    let blocker = scene.postgres.connect().await?;
+    blocker.batch_execute("BEGIN; SELECT FROM received_events_owner FOR UPDATE").await?;
+    scene.produce(&repeats(200)).await?;
+    check("a", "not received yet").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -412,7 +437,7 @@ async fn a_republished_copy_is_a_duplicate_without_its_original_and_no_later_eve
     console.republish("a1#1:Placed").await?;
     console.scene.until("SELECT next_offset FROM received_events_offsets", "3").await?;
     let newest = console.get("/api/timeline?q=a&limit=1").await?;
-    assert_eq!(newest["events"][0]["consumers"][0]["verdict"], "skipped as a duplicate");
+    assert_eq!(newest["events"][0]["consumers"][0]["verdict"], "skipped as a duplicate; first copy: handled");
     assert!(console.form(1).await?["laterEvents"].is_null());
     Ok(())
 }

@@ -52,9 +52,6 @@ pub struct Event {
     pub sender_state: Option<String>,
     /// That state as a sentence.
     pub sender_remark: Option<String>,
-    /// Whether the record is a copy that `outbox republish` has published.
-    #[serde(skip)]
-    pub(super) is_republished: bool,
     /// Whether its sender has lost the event in a failover or a restore.
     #[serde(skip)]
     pub(super) is_undone: bool,
@@ -130,7 +127,6 @@ impl Event {
             partition: Some(partition),
             offset: Some(record.offset),
             is_in_topic: true,
-            is_republished: preview.header("pillion.republished").is_some(),
             key: preview.plain_key().as_deref().map(name),
             id: preview.event_id().map(name),
             event_type: operation.or(preview.event_type()).or(letter_type.as_deref()).or(tombstone).map(name),

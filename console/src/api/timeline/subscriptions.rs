@@ -35,7 +35,7 @@ pub(super) fn merge(name: &str, found: Received, topics: &[TopicListing], events
             None if facts.is_repeat && is_copy(event, events) => {
                 Consumer { is_duplicate: true, ..Consumer::new("subscription", name, "passed") }
             }
-            // The first copy has expired or is on another page, so this record shows what became of the event.
+            // A repeat gets here if its earlier copies have expired or are on another page. It then shows the event's outcome.
             None => Consumer { history, is_duplicate: facts.is_repeat, ..of_passed(name, event, facts, &found) },
         };
         let consumers = &mut events[index].consumers;
@@ -61,7 +61,7 @@ fn is_row_of(waiting: &WaitingEvent, event: &Event) -> bool {
         && event.offset == Some(waiting.offset)
 }
 
-/// Whether the event's first record is among `events`, or the record says that it is a copy.
+/// Whether `events` have an earlier record of the same event.
 fn is_copy(event: &Event, events: &[Event]) -> bool {
     let is_original = |other: &Event| {
         other.sought.is_some()
@@ -69,7 +69,7 @@ fn is_copy(event: &Event, events: &[Event]) -> bool {
             && (&other.key, &other.summary) == (&event.key, &event.summary)
             && other.order() < event.order()
     };
-    event.is_republished || event.id.is_some() && events.iter().any(is_original)
+    event.id.is_some() && events.iter().any(is_original)
 }
 
 fn of_waiting(name: &str, waiting: &WaitingEvent) -> Consumer {
@@ -97,7 +97,9 @@ fn of_passed(name: &str, event: &Event, facts: &RecordFacts, found: &Received) -
         None if event.is_undone && facts.history.redeliveries == 0 => {
             unknown("its sender has lost the event, so it was skipped unless it had been handled by then")
         }
-        None if waits_elsewhere(event, found) => unknown("an event with this id waits under another record"),
+        None if facts.has_waiting_copy || waits_elsewhere(event, found) => {
+            unknown("an event with this id waits under another record")
+        }
         None if !found.shows_skipped => unknown("the subscription takes its ids from another header"),
         None if was_delivered(event, found) && !facts.is_outcome_lost => (Some("handled"), None),
         None => unknown("the record is older than the subscription's memory, its start or its last reset"),

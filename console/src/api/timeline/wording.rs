@@ -6,10 +6,12 @@ use super::Consumer;
 
 /// The outcome in a few words.
 pub(super) fn verdict(consumer: &Consumer) -> String {
-    match (consumer.is_duplicate, consumer.outcome) {
-        (false, _) => outcome(consumer),
-        (true, None) => "skipped as a duplicate".to_owned(),
-        (true, Some(_)) => format!("skipped as a duplicate (first copy: {})", outcome(consumer)),
+    if !consumer.is_duplicate {
+        outcome(consumer)
+    } else if consumer.outcome.is_some() || consumer.detail.is_some() {
+        format!("skipped as a duplicate; first copy: {}", outcome(consumer))
+    } else {
+        "skipped as a duplicate".to_owned()
     }
 }
 
@@ -42,15 +44,16 @@ fn outcome(consumer: &Consumer) -> String {
 
 /// Sentences about the event's past that the verdict omits.
 pub(super) fn remarks(consumer: &Consumer) -> Vec<String> {
-    let mut remarks = Vec::new();
     if consumer.is_duplicate {
-        remarks
-            .push("The subscription had received this event before, so this record did not run a handler.".to_owned());
+        return vec![
+            "The subscription had received this event before, so this record did not run a handler.".to_owned(),
+        ];
     }
-    let Some(History { failures, redeliveries, was_handled }) = consumer.history else { return remarks };
+    let Some(History { failures, redeliveries, was_handled }) = consumer.history else { return Vec::new() };
     let is_finished = consumer.state == "passed" && consumer.outcome.is_some();
     let verdict_has_failures = consumer.outcome == Some("handled") && was_handled != Some(true);
     let detail_has_failures = consumer.state == "failing" && redeliveries == 0;
+    let mut remarks = Vec::new();
     if failures > 0 && !verdict_has_failures && !detail_has_failures {
         remarks.push(format!("Its handler has failed {}.", times(failures)));
     }
