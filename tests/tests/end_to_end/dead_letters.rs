@@ -507,12 +507,11 @@ async fn the_console_refuses_to_dismiss_a_letter_whose_replay_has_begun() -> Res
     let dismissal = async {
         let waiting = "SELECT FROM pg_locks WHERE NOT granted";
         wait_for("the replay's wait", || async { Ok(sql.query_opt(waiting, &[]).await?) }).await?;
-        // A dismissal that does not wait for the replay has this time to overtake it.
-        let release = async {
-            tokio::time::sleep(Duration::from_secs(2)).await;
-            Ok(sql.batch_execute("ROLLBACK").await?)
-        };
-        Ok(tokio::try_join!(post("dismiss", json!({})), release)?.0)
+        let mut dismissal = std::pin::pin!(post("dismiss", json!({})));
+        let early = tokio::time::timeout(Duration::from_secs(2), &mut dismissal).await;
+        assert!(early.is_err(), "the dismissal has overtaken the replay: {early:?}");
+        sql.batch_execute("ROLLBACK").await?;
+        dismissal.await
     };
     let (replayed, dismissed) = tokio::try_join!(replay, dismissal)?;
     assert_eq!(replayed.status, 200, "{}", replayed.text);
