@@ -30,7 +30,7 @@ jobs:
       PILLION: target/release/pillion
       NPM_SCOPE: ${{ vars.NPM_SCOPE }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/languages
       - name: Build on Debian 12
         # The tests and the figures are from its glibc, and the images take their libraries from it.
@@ -69,7 +69,7 @@ jobs:
     env:
       MACHINE: ${{ matrix.machine }}
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/languages
       - uses: actions/download-artifact@v8
         with:

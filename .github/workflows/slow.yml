@@ -37,7 +37,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/languages
       # The targets install rclone, etcd and pg_upgrade with it.
       - uses: mamba-org/setup-micromamba@v3
@@ -53,7 +53,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: ./.github/actions/languages
       # The runner has Docker, kind and kubectl. This is the oldest Helm that reads a project's file.
       - uses: azure/setup-helm@v5
