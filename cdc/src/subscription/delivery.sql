@@ -18,10 +18,15 @@ $pillion$;
 CREATE OR REPLACE FUNCTION {table_insert}(seqs bigint[], withheld text[], lowest bigint, {batch_parameters})
 RETURNS void LANGUAGE plpgsql AS $pillion$
 BEGIN
+    -- In a backlog, most keys have a waiting event. A function call for each of them would cost more than the insert.
     WITH firsts AS MATERIALIZED (
-        SELECT min(seq) AS seq, {table_previous}(lane, lowest, min(seq)) AS previous
-        FROM (SELECT unnest(seqs), unnest(lanes)) e (seq, lane) WHERE seq IS NOT NULL AND lane IS NOT NULL GROUP BY lane
-    ), ready AS MATERIALIZED (SELECT * FROM firsts WHERE {table_attach}(previous) IS NOT TRUE)
+        SELECT before_seq AS seq, {previous} AS previous FROM (
+            SELECT lane, lowest, min(seq) FROM (SELECT unnest(seqs), unnest(lanes)) e (seq, lane)
+            WHERE seq IS NOT NULL AND lane IS NOT NULL GROUP BY lane
+        ) keys (of_lane, from_seq, before_seq)
+    ), ready AS MATERIALIZED (
+        SELECT * FROM firsts WHERE previous IS NULL OR previous NOT IN (SELECT {table_attach}(ARRAY(SELECT previous FROM firsts)))
+    )
     INSERT INTO {table} (seq, {event_columns}, retry_at, ready_at, earlier_from) OVERRIDING SYSTEM VALUE
     SELECT seq, id, type, key, payload, encoding, headers::jsonb, tracingspancontext, topic, partition, record_offset, record_time, lane,
         CASE WHEN {type_name} = ANY (withheld) THEN {never} END,
@@ -188,7 +193,7 @@ BEGIN
     -- An event that arrived while its key was in use costs each take a search, until it is known to be first or is attached.
     FOR event IN SELECT seq, lane, earlier_from FROM {table} WHERE earlier_from IS NOT NULL ORDER BY earlier_from LIMIT chunk FOR UPDATE SKIP LOCKED LOOP
         previous := {table_previous}(event.lane, event.earlier_from, event.seq);
-        CONTINUE WHEN NOT {table_attach}(previous);
+        CONTINUE WHEN previous IS NOT NULL AND NOT EXISTS (SELECT FROM {table_attach}(ARRAY[previous]));
         UPDATE {table} SET earlier_from = NULL, ready_at = CASE WHEN previous IS NULL THEN ready_at END WHERE seq = event.seq;
         changed := changed + 1;
     END LOOP;

@@ -15,6 +15,10 @@
                 unnest(seqs), generate_series(1, cardinality(hashes))
         ) e ({event_columns}, seq, n)
 
+-- The number of the last event of the key `of_lane`, from `from_seq` on and before `before_seq`. The lower bound skips
+-- deleted rows that vacuum cannot remove yet.
+{previous} = (SELECT seq FROM {table} WHERE lane = of_lane AND +seq >= from_seq AND +seq < before_seq ORDER BY +seq DESC LIMIT 1)
+
 -- The call that records the rows `e` as skipped.
 {skip} = {table_skip}(array_agg(e.seq), array_agg({type_name}),
         array_agg({fingerprint}), array_agg({variant}), array_agg(e.topic), array_agg(e.record_time))

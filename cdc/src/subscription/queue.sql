@@ -3,11 +3,11 @@
 -- not depend on the backlog. Each type has three queues, which are ranges of one index: new events, first retries and
 -- later retries.
 
--- Returns the number of the key's last event in a range of numbers. The lower bound skips deleted rows that vacuum cannot remove yet.
+-- Returns the number of the key's last event in a range of numbers.
 CREATE OR REPLACE FUNCTION {table_previous}(of_lane bigint, from_seq bigint, before_seq bigint) RETURNS bigint
 LANGUAGE plpgsql STABLE STRICT AS $pillion$
 BEGIN
-    RETURN (SELECT seq FROM {table} WHERE lane = of_lane AND +seq >= from_seq AND +seq < before_seq ORDER BY +seq DESC LIMIT 1);
+    RETURN {previous};
 END
 $pillion$;
 
@@ -24,15 +24,17 @@ BEGIN
 END
 $pillion$;
 
--- Locks an event, so that a new successor needs no `ready_at`: whoever deletes this event comes later, and sees the
--- successor. Returns false if the event is in use. The update makes a take with an older snapshot fail instead of missing
--- the successor. It must not erase the trace of a rollback.
-CREATE OR REPLACE FUNCTION {table_attach}(event_seq bigint) RETURNS boolean
+-- Locks events, so that a new successor needs no `ready_at`: whoever deletes such an event comes later, and sees the
+-- successor. Returns the numbers of those that it has locked, which excludes the events in use. The update makes a take
+-- with an older snapshot fail instead of missing the successor. It must not erase the trace of a rollback.
+CREATE OR REPLACE FUNCTION {table_attach}(seqs bigint[]) RETURNS SETOF bigint
 LANGUAGE plpgsql STRICT AS $pillion$
 BEGIN
-    UPDATE {table} SET attempts = attempts WHERE seq = (
-        SELECT seq FROM {table} WHERE seq = event_seq AND (ready_at IS NULL OR {table_fate}(xmax) IS DISTINCT FROM 'aborted') FOR UPDATE SKIP LOCKED);
-    RETURN FOUND;
+    RETURN QUERY WITH locked AS (
+        SELECT ctid FROM {table} WHERE seq = ANY (seqs) AND (ready_at IS NULL OR {table_fate}(xmax) IS DISTINCT FROM 'aborted')
+        FOR UPDATE SKIP LOCKED
+    )
+    UPDATE {table} SET attempts = attempts WHERE ctid = ANY (ARRAY(TABLE locked)) RETURNING seq;
 END
 $pillion$;
 

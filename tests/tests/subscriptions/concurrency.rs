@@ -30,20 +30,23 @@ const EVENTS: u32 = 1500;
 const PAUSES: [&str; 3] = [
     "    taken := \"public\".\"received_events_claim\"(open_types, bookmarks, 1, NULL);\n",
     "        PERFORM pg_notify('received_events', '');\n",
-    "        CONTINUE WHEN NOT \"public\".\"received_events_attach\"(previous);\n",
+    "\"public\".\"received_events_attach\"(ARRAY[previous]));\n",
 ];
 /// The text of each guard, and its replacement.
 const GUARDS: [(&str, &str); 12] = [
     ("SET ready_at = clock_timestamp(),\n", "SET ready_at = ready_at,\n"),
     ("THEN OLD.earlier_from END", "THEN NULL::bigint END"),
-    ("WHERE \"public\".\"received_events_attach\"(previous) IS NOT TRUE", "WHERE previous IS NULL"),
-    ("UPDATE \"public\".\"received_events\" SET attempts = attempts WHERE", "PERFORM FROM received_events WHERE"),
+    ("previous IS NULL OR previous NOT IN", "previous IS NULL OR false AND previous NOT IN"),
+    (
+        "UPDATE \"public\".\"received_events\" SET attempts = attempts WHERE ctid = ANY (ARRAY(TABLE locked)) RETURNING seq",
+        "SELECT seq FROM received_events WHERE ctid = ANY (ARRAY(TABLE locked))",
+    ),
     ("companion AND \"public\".\"received_events_previous\"(e.lane, e.earlier_from, e.seq) IS NULL", "companion"),
     ("successors WHERE is_reachable", "successors"),
     ("= ANY (withheld)", "= ANY (NULL::text[])"),
     ("SET ready_at = NULL, earlier_from = NULL\n", "SET attempts = attempts\n"),
     ("least(lowest_seq, (SELECT min(seq) FROM unnest(seqs) seq))", "lowest_seq"),
-    ("CONTINUE WHEN NOT \"public\".\"received_events_attach\"(previous);", ""),
+    ("CONTINUE WHEN previous IS NOT NULL AND", "CONTINUE WHEN false AND"),
     (" AND xmin = successor.xmin", ""),
     ("SET earlier_from = added.seq WHERE", "SET earlier_from = earlier_from WHERE"),
 ];
