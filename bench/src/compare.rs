@@ -53,7 +53,7 @@ Each cell has the median, then the range of the rounds and its share of the medi
 The ratio is pillion's median divided by the other. Steady loads have 1,000 rows/s unless noted.
 Connector: rows have 500 bytes, and the consumer is librdkafka (kcat) with read_committed. Pillion delivers exactly once
 unless noted, and its broker syncs every write. Debezium delivers at least once into a Kafka that does not sync.
-Pillion's connector is a separate process with commit.interval.ms=0, as in pillion run, unless --set names that key.
+Pillion's connector is a separate process.
 Broker: records have 1 KiB, on one partition. Bulk produce sends batches of 100, and fetch reads 1 MiB from the page cache.
 Memory is the peak during the load. Private memory excludes mapped files. The JVM of Debezium has no heap limit.";
 
@@ -104,7 +104,7 @@ pub(crate) struct Comparison {
     /// Path of a pillion binary; repeat it to compare several [default: next to this program]
     #[arg(long)]
     pillion: Vec<PathBuf>,
-    /// A setting of pillion's connector, such as commit.interval.ms=0
+    /// A setting of pillion's connector, such as commit.interval.ms=2
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     connector_settings: Vec<(String, String)>,
     /// A setting of pillion's broker

@@ -138,13 +138,13 @@ impl Pipeline {
         let sink = (setup == Setup::Traced).then(Sink::start).transpose()?;
         let mut pipeline = Self { side, setup, slot, connector: None, brokers, database, proxy: None, sink, folder };
         if (side, setup) != (Side::Pillion, Setup::Replicated) {
-            pipeline.start_connector(ways.clone())?;
+            pipeline.start_connector(ways)?;
         }
         pipeline.walsender()?;
         Ok(pipeline)
     }
 
-    fn start_connector(&mut self, mut ways: Ways) -> Result<()> {
+    fn start_connector(&mut self, ways: &Ways) -> Result<()> {
         if self.side == Side::Debezium {
             // It will be paused.
             self.database.execute("ALTER SYSTEM SET wal_sender_timeout = 0")?;
@@ -159,8 +159,6 @@ impl Pipeline {
             let proxy = self.proxy.insert(self.brokers.proxy.clone().context("the broker has no proxy")?);
             bootstrap = proxy.address.to_string();
         }
-        // As in `pillion run`. A later setting takes precedence.
-        ways.connector_settings.insert(0, ("commit.interval.ms".to_owned(), "0".to_owned()));
         let mut command = ways.connector(self.side, &url, &self.slot, &bootstrap, self.folder.path())?;
         command.envs(self.sink.iter().flat_map(Sink::variables));
         self.connector = Some(Child::start("the connector", command, &self.folder.path().join("connector.log"))?);

@@ -160,8 +160,8 @@ pub struct ConnectorConfig {
     /// `max.bytes.in.flight`: records sent and not yet acknowledged, in bytes. Default 8 MiB: a few round trips'
     /// worth at full speed, within a sidecar's memory.
     pub bytes_in_flight_max: usize,
-    /// `commit.interval.ms`: least time from one Kafka transaction's commit to the next, 0 to 1 s; 2 ms. A row on a quiet
-    /// stream does not wait. A commit costs pillion's broker at least one sync, on a disk that Postgres may share.
+    /// `commit.interval.ms`: the minimum time from one Kafka transaction's commit to the next, from 0 to 1 s. A commit
+    /// costs pillion's broker at least one sync, on a disk that PostgreSQL may share.
     pub commit_interval: Duration,
     /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
     /// unless told otherwise.

@@ -64,8 +64,8 @@ pub(super) static SETTINGS: Table<ConnectorConfig, ConfigError> = Table::new(|| 
     Row::new("accept.timeline", exact_boolean(), "false", field!(accept_timeline),
         "whether to resume although the database was replaced, changed timeline or lost published commits; use it for one start, then remove it"),
 ], source::MODES.nested(field!(source_options)), vec![
-    Row::new("commit.interval.ms", within::<u64>(0, 1000).duration(1), "2", field!(commit_interval),
-        "the minimum time between two Kafka transaction commits, which limits disk syncs; with the process's own broker, it applies only if it is set"),
+    Row::new("commit.interval.ms", within::<u64>(0, 1000).duration(1), "0", field!(commit_interval),
+        "the minimum time between two Kafka transaction commits, which limits disk syncs"),
 ], source::POLLING.nested(field!(source_options)), schedule::SETTINGS.nested(field!(schedule)), vec![
     Row::new("max.bytes.in.flight", bytes(), "8388608", field!(bytes_in_flight_max),
         "the maximum number of bytes sent but not yet acknowledged, which bounds memory use"),

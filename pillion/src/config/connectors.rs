@@ -39,12 +39,8 @@ impl Connector {
         pillion_cdc::Connector::with_status(self.config.clone(), self.status.clone())
     }
 
-    fn new(section: Option<String>, mut config: ConnectorConfig, settings: &Settings, has_broker: bool) -> Self {
+    fn new(section: Option<String>, mut config: ConnectorConfig, settings: &Settings) -> Self {
         let uses_own_broker = !settings.contains_key(keys::BOOTSTRAP_SERVERS);
-        // Commits to the process's own broker are cheap, so they are spaced only on request.
-        if has_broker && uses_own_broker && !settings.contains_key("commit.interval.ms") {
-            config.commit_interval = std::time::Duration::ZERO;
-        }
         if is_given(settings, keys::SLOT_NAME) {
             config.deployment.has_named_slot = true;
         }
@@ -66,7 +62,6 @@ impl Connector {
 pub(super) fn read(
     plain: &Settings,
     named: &Named,
-    has_broker: bool,
     has_subscriptions: bool,
     problems: &mut Vec<String>,
     warnings: &mut Vec<String>,
@@ -93,7 +88,7 @@ pub(super) fn read(
         inherited_problems = errors.iter().map(ToString::to_string).collect();
         problems.extend(inherited_problems.iter().cloned());
         if !is_inherited_only {
-            connectors.push(Connector::new(None, config, plain, has_broker));
+            connectors.push(Connector::new(None, config, plain));
         }
     }
     let stand_ins = if is_template { connectors.len() } else { 0 };
@@ -108,7 +103,7 @@ pub(super) fn read(
                 |key: &str| own.contains_key(key) || named::is_for_other_kind(key, named::captures_tables(plain));
             found.extend(unset.into_iter().filter(|(key, _)| is_new(key)).map(|(_, problem)| problem));
             found.extend(invalid(&config).into_iter().filter(|problem| !inherited_problems.contains(problem)));
-            connectors.push(Connector::new(Some(name.clone()), config, &settings, has_broker));
+            connectors.push(Connector::new(Some(name.clone()), config, &settings));
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }

@@ -102,7 +102,7 @@ impl Configuration {
             && !plain.keys().any(|key| connectors::is_address(key));
         let (mut connectors, subscriptions) = match parts.connector {
             true => (
-                connectors::read(plain, &named, parts.broker, !subscriptions.is_empty(), problems, warnings),
+                connectors::read(plain, &named, !subscriptions.is_empty(), problems, warnings),
                 subscriptions::read(plain, &subscriptions, problems),
             ),
             false => Default::default(),

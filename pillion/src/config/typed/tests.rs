@@ -35,7 +35,7 @@ fn settings_reach_the_broker_and_the_connector() {
 }
 
 #[test]
-fn commits_to_the_own_broker_are_spaced_only_if_the_interval_is_set() {
+fn commits_are_spaced_only_if_the_interval_is_set() {
     let interval = |broker, extra: &[&str]| {
         let given = [&["postgres.url=postgresql://shop@db/orders"], extra].concat();
         read(&given, Parts { broker, connector: true })
@@ -48,8 +48,8 @@ fn commits_to_the_own_broker_are_spaced_only_if_the_interval_is_set() {
     };
     assert_eq!(interval(true, &[]), 0);
     assert_eq!(interval(true, &["commit.interval.ms=2"]), 2);
-    assert_eq!(interval(true, &["bootstrap.servers=kafka:9092"]), 2);
-    assert_eq!(interval(false, &["bootstrap.servers=kafka:9092"]), 2);
+    assert_eq!(interval(true, &["bootstrap.servers=kafka:9092"]), 0);
+    assert_eq!(interval(false, &["bootstrap.servers=kafka:9092"]), 0);
 }
 
 #[test]
