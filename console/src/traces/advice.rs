@@ -5,7 +5,7 @@ use serde::Serialize;
 const FIXES: &[(&str, &str)] = &[
     ("Any stack", "Start the service with OpenTelemetry, and send the event inside a span."),
     ("Java agent", "Set OTEL_INSTRUMENTATION_JDBC_EXPERIMENTAL_SQLCOMMENTER_ENABLED=true."),
-    ("Spring Boot", "With Boot's OpenTelemetry starter, add the OutboxTracing class of docs/spring.md."),
+    ("Spring Boot", "With Boot's OpenTelemetry starter, add the OutboxTracing class of docs/tracing.md."),
     ("Node.js", "Send with the worker's emit, or set addSqlCommenterCommentToQueries in the instrumentation of pg."),
     ("Python", "Send with the worker's emit, or instrument with enable_commenter=True as in docs/tracing.md."),
     ("Other stacks", "Write the current traceparent into the column tracingspancontext."),

@@ -17,7 +17,6 @@ class Orders {
     @PersistenceContext
     private EntityManager entities;
 
-    // region: place
     @PostMapping("/orders")
     @Transactional
     String place(@RequestParam String customer, @RequestParam(defaultValue = "60") int timeoutSeconds) {
@@ -33,7 +32,6 @@ class Orders {
             .executeUpdate();
         return order.id;
     }
-    // endregion
 
     @GetMapping("/orders/{id}")
     ResponseEntity<String> status(@PathVariable String id) {
