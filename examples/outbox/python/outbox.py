@@ -31,7 +31,6 @@ class SoldOut(Exception):
     pass
 
 
-# region: write
 def place_order(connection, order_id, in_stock):
     with connection.transaction():  # an exception rolls back: no order, no event
         connection.execute("INSERT INTO orders (id, state) VALUES (%s, 'PLACED')", [order_id])
@@ -43,7 +42,6 @@ def place_order(connection, order_id, in_stock):
         if not in_stock:
             raise SoldOut(order_id)
     return event_id
-# endregion
 
 
 # region: read
