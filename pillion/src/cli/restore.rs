@@ -22,7 +22,7 @@ If it replaces the original:
   2. Start pillion once with --resume-after-restore.";
 const SEPARATE_CONNECTOR_STEP: &str = "  \
   3. A connector in a separate `pillion cdc` does not publish its later events again. Recover
-     them as in docs/separate-connector.md#restore-the-broker.";
+     them as in docs/other-setups.md#restore-a-separate-broker.";
 /// The most topics that a warning names.
 const TOPICS_MAX: usize = 10;
 
