@@ -83,7 +83,7 @@ In production, with the variables that pillion.toml names:
   pillion setup --apply                create the tables and the replication slots
   pillion run                          publish and deliver the events
 
-To retry, redeliver, replay, republish, recover or repair events, see docs/which-command.md.
+If an event is stuck or was handled wrongly, run `pillion timeline KEY`; see docs/timeline.md.
 
 Settings:    flags override PILLION_* variables, which override pillion.toml
 Logs:        on standard error; PILLION_LOG=error|warn|info|debug, PILLION_LOG_FORMAT=human|json
