@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Debezium's JDBC sink copies captured tables through changes, truncates, a migration and kills. Each copy must equal its table.
 
-The first table is copied with the recipe in docs/jdbc-sink.md, which this program reads from that page. The others are captured
+The first table is copied with the recipe in docs/tables.md, which this program reads from that page. The others are captured
 with a Debezium file that publishes truncates, into topics with one and with three partitions. No setting concerns large values or compaction.
 """
 
@@ -16,7 +16,8 @@ sys.path.append(str(HERE.parent / "peers"))
 
 from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
-RECIPE = (HERE.parents[1] / "docs" / "jdbc-sink.md").read_text(encoding="utf-8")
+PAGE = (HERE.parents[1] / "docs" / "tables.md").read_text(encoding="utf-8")
+RECIPE = PAGE.split("\n## Copy a table with a JDBC sink\n")[1]
 TABLES = ["products", "single", "spread"]
 # PostgreSQL stores these values separately, and omits them from an update that does not change them.
 LARGE = "(SELECT string_agg(md5(n || '-' || m), '') FROM generate_series(1, 300) m)"

@@ -52,7 +52,7 @@ backup:
 # An existing ServiceAccount, such as one with a role for the bucket.
 serviceAccountName: ""
 
-# Each pod's volume. The class cannot change after the installation. To raise the size, see docs/hosting.md#grow-a-volume.
+# Each pod's volume. The class cannot change after the installation. To raise the size, see docs/deployment.md#grow-a-volume.
 storage:
   size: 10Gi
   className: "" # the cluster's default

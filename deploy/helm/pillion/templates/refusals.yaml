@@ -41,7 +41,7 @@
 {{- end }}
 {{- $grow := printf `%s patch pvc %s --patch '{"spec":{"resources":{"requests":{"storage":"%s"}}}}'` $kubectl (join " " $claims) $.Values.storage.size }}
 {{- $detach := printf "%s delete statefulset %s --cascade=orphan" $kubectl $name }}
-{{- fail (printf "storage.size was %s, and Kubernetes cannot change it in a StatefulSet. Run these commands, which keep the pods running, and then repeat the upgrade. See docs/hosting.md#grow-a-volume.\n  %s\n  %s" $size $grow $detach) }}
+{{- fail (printf "storage.size was %s, and Kubernetes cannot change it in a StatefulSet. Run these commands, which keep the pods running, and then repeat the upgrade. See docs/deployment.md#grow-a-volume.\n  %s\n  %s" $size $grow $detach) }}
 {{- end }}
 {{- end }}
 
