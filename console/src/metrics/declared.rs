@@ -1,4 +1,4 @@
-//! The declaration of every metric. `make generated` writes docs/metrics.md from it.
+//! The declaration of every metric. `make generated` writes the list in docs/monitoring.md from it.
 
 use crate::exposition::{Kind, Metric};
 
@@ -113,7 +113,7 @@ metrics! {
     "A subscription's lag is reported as the lag of the group `pillion-subscription-NAME`. In a replica set, only \
      the leader reports pending events. The label `event_type` names up to 100 types that a service handles, and \
      `(other types)` counts the rest. The types of a large table are counted less often, and at least every five \
-     minutes. [Workers](monitoring.md#workers) export metrics of their own." {
+     minutes. [Workers](#workers) export metrics of their own." {
         SUBSCRIPTION_DELIVERED_EVENTS_TOTAL = Counter "pillion_subscription_delivered_events_total" [subscription]
             "Events inserted into the table.";
         SUBSCRIPTION_DISCARDED_EVENTS = Gauge "pillion_subscription_discarded_events" [subscription]

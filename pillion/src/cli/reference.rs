@@ -36,14 +36,14 @@ fn cell(text: &str) -> String {
 fn the_manual_lists_every_metric() {
     let mut text = String::new();
     for section in METRIC_SECTIONS {
-        text += &format!("\n## {}\n\n{}\n\n", section.title, section.note);
+        text += &format!("\n### {}\n\n{}\n\n", section.title, section.note);
         text += "| Metric | Type | Labels | Description |\n|-|-|-|-|\n";
         for metric in section.metrics {
             let labels = Vec::from_iter(metric.labels.iter().map(|label| format!("`{label}`"))).join(", ");
             text += &format!("| `{}` | {} | {labels} | {} |\n", metric.name, metric.kind.name(), cell(metric.help));
         }
     }
-    check("metrics.md", &text);
+    check("monitoring.md", &text);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_manual_lists_every_problem_code() {
 
 #[test]
 fn the_manual_lists_every_flag() {
-    check("flags.md", &flags::document(&CommandLine::whole()));
+    check("commands.md", &flags::document(&CommandLine::whole()));
 }
 
 #[test]
