@@ -11,6 +11,16 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()
 }
 
+/// A page without the reference that `make generated` writes into it.
+fn read_without_reference(page: &str) -> String {
+    let text = read(page);
+    let Some((before, rest)) = text.split_once("<!-- `make generated` writes the text from here. -->") else {
+        return text;
+    };
+    let (_, after) = rest.split_once("<!-- The generated text ends here. -->").unwrap();
+    format!("{before}{after}")
+}
+
 /// The cells of each row of the tables.
 fn rows(text: &str) -> Vec<Vec<&str>> {
     text.lines().filter(|line| line.starts_with('|')).map(|line| line.split('|').map(str::trim).collect()).collect()
@@ -162,12 +172,12 @@ async fn status_names_only_the_restore_that_an_empty_node_waits_for() -> anyhow:
 #[test]
 fn the_manual_teaches_only_the_generated_project() {
     // These pages are generated, or are about other programs' files and about running without a project.
-    let exempt = ["configuration", "flags", "debezium", "kafka", "without-a-project"];
+    let exempt = ["configuration", "debezium", "kafka", "without-a-project"];
     let other_ways =
         ["--config pillion", "--auto-init", "--postgres ", "outbox init --apply", "cdc init --apply", "INTO outbox"];
     for page in crate::pages() {
         if !exempt.iter().any(|name| page == format!("docs/{name}.md")) {
-            let text = read(&page);
+            let text = read_without_reference(&page);
             let found = other_ways.iter().find(|words| text.contains(**words));
             assert_eq!(found, None, "{page} describes a way that belongs in docs/without-a-project.md");
         }
@@ -175,26 +185,27 @@ fn the_manual_teaches_only_the_generated_project() {
 }
 
 #[test]
-fn each_variant_is_described_only_on_its_own_page() {
-    // These pages are generated, or are about other programs.
-    let exempt = ["configuration", "flags", "metrics", "comparison", "debezium", "performance", "tested"];
-    let variants = [
-        ("polling", &["polling", "that polls", "connector polls", "poll.interval"][..]),
-        ("at-least-once", &["at-least-once"]),
-        ("logical-messages", &["logical message"]),
-        ("separate-connector", &["`pillion cdc`", "separate connector"]),
+fn other_setups_are_described_only_on_their_page() {
+    // The others of these pages are generated, or are about other programs.
+    let exempt = ["other-setups", "configuration", "comparison", "debezium", "performance", "tested"];
+    let setups = [
+        "polling",
+        "that polls",
+        "connector polls",
+        "poll.interval",
+        "at-least-once",
+        "logical message",
+        "`pillion cdc`",
+        "separate connector",
     ];
-    let variant_pages = variants.map(|(page, _)| page);
-    let is_main = |page: &&String| !exempt.iter().chain(&variant_pages).any(|name| **page == format!("docs/{name}.md"));
+    let is_main = |page: &&String| !exempt.iter().any(|name| **page == format!("docs/{name}.md"));
     let mut found = Vec::new();
     for page in crate::pages().iter().filter(is_main) {
-        let text = read(page).to_lowercase();
-        for (variant, words) in variants {
-            // A line may name a variant in order to link to its page.
-            let mentions = text.lines().filter(|line| words.iter().any(|word| line.contains(word)));
-            let unlinked = mentions.filter(|line| !line.contains(&format!("{variant}.md")));
-            found.extend(unlinked.map(|line| format!("{page}: {line}")));
-        }
+        let text = read_without_reference(page).to_lowercase();
+        // A line may name a setup in order to link to it.
+        let mentions = text.lines().filter(|line| setups.iter().any(|words| line.contains(words)));
+        let unlinked = mentions.filter(|line| !line.contains("other-setups.md"));
+        found.extend(unlinked.map(|line| format!("{page}: {line}")));
     }
-    assert!(found.is_empty(), "these lines belong on a variant's page:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "these lines belong in docs/other-setups.md:\n{}", found.join("\n"));
 }

@@ -61,11 +61,10 @@ macro_rules! page_tests {
 }
 
 page_tests! {
-    readme backups clients commands comparison configuration connector debezium deployment failover flags getting_started
-    hosting installation jdbc_sink kafka limits metrics monitoring operations outbox performance postgres project queues
-    redelivery replica_sets saga spring scheduled_events security storage subscriptions tables tested testing timeline tracing
-    troubleshooting own_outbox own_worker workers services without_a_project
-    guarantees which_command erasure polling at_least_once logical_messages separate_connector
+    readme backups clients commands comparison configuration connector debezium deployment erasure failover guarantees
+    installation kafka limits monitoring operations other_setups outbox own_outbox own_worker performance postgres project
+    queues redelivery replica_sets saga security services storage subscriptions tables tested testing timeline tracing
+    troubleshooting without_a_project workers
 }
 
 fn path_of(test: &str) -> String {

@@ -1,5 +1,4 @@
-//! Code in docs/outbox.md, queues.md and saga.md is code that runs: each block equals a marked region of the file named
-//! before it.
+//! Code in the manual is code that runs: each block equals a marked region of the file named before it.
 //!
 //! A region begins with a comment `region: NAME` and ends with a comment `endregion`, in any language; its own
 //! indentation is left out.
@@ -71,21 +70,24 @@ fn complaint(document: &str, block: &Block, read: impl Fn(&str) -> Option<String
 #[test]
 fn every_block_of_code_is_a_piece_of_a_program_that_runs() {
     let read = |path: &str| fs::read_to_string(root().join(path)).ok();
-    for (document, least) in [
-        ("docs/outbox.md", 4),
-        ("docs/logical-messages.md", 1),
-        ("docs/queues.md", 1),
-        ("docs/saga.md", 5),
-        ("docs/spring.md", 5),
-    ] {
+    for (document, least) in [("docs/queues.md", 1), ("docs/saga.md", 5)] {
         let blocks = blocks(&read(document).unwrap());
         assert!(blocks.len() >= least, "{document} has its blocks");
         assert_none(&blocks.iter().filter_map(|block| complaint(document, block, read)).collect::<Vec<_>>());
     }
-    // The other blocks of these pages are diagrams and settings.
-    for document in ["docs/tracing.md", "docs/own-outbox.md"] {
-        let marked = blocks(&read(document).unwrap()).into_iter().filter(|block| block.before.contains("examples/"));
-        assert_none(&marked.filter_map(|block| complaint(document, &block, read)).collect::<Vec<_>>());
+    // The other blocks of these pages are settings, output, or statements that the documentation test runs.
+    for (document, least) in [
+        ("docs/clients.md", 3),
+        ("docs/other-setups.md", 1),
+        ("docs/outbox.md", 2),
+        ("docs/own-outbox.md", 3),
+        ("docs/testing.md", 1),
+        ("docs/tracing.md", 3),
+    ] {
+        let mut marked = blocks(&read(document).unwrap());
+        marked.retain(|block| block.before.contains("examples/"));
+        assert!(marked.len() >= least, "{document} has its blocks");
+        assert_none(&marked.iter().filter_map(|block| complaint(document, block, read)).collect::<Vec<_>>());
     }
 }
 

@@ -15,5 +15,6 @@ mod names;
 mod paths;
 mod purity;
 mod sizes;
+mod terms;
 mod words;
 mod workspace;
