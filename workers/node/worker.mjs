@@ -4,7 +4,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { url as debuggerUrl } from "node:inspector";
 import { setTimeout as sleep } from "node:timers/promises";
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 import { Worker as Thread } from "node:worker_threads";
 import pg from "pg";
 
@@ -31,7 +31,7 @@ const silence = new Int32Array(new SharedArrayBuffer(4));
 /** @type {typeof import("./worker.mjs").emit} */
 export async function emit(db, aggregate, key, type, payload, options) {
   // This does not call the SQL function `emit`, which exists only in pillion's own schemas.
-  await query(
+  await send(
     db,
     `INSERT INTO ${quotedSchema(options)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
      VALUES (gen_random_uuid(), $1, $2, $3, $4::text::jsonb, coalesce($5, nullif(current_setting('pillion.taken_context', true), '')))`,
@@ -43,7 +43,7 @@ export async function emit(db, aggregate, key, type, payload, options) {
 export async function schedule(db, aggregate, key, type, payload, when, options) {
   if (typeof when !== "string" && !(when instanceof Date)) throw new TypeError('expected a Date, or a delay such as "15 minutes"');
   const [at, delay] = typeof when === "string" ? [null, when] : [when.toISOString(), null];
-  await query(
+  await send(
     db,
     `SELECT ${quotedSchema(options)}.schedule($1, $2::text, $3, $4::text::jsonb,
        coalesce($5::text::timestamptz, now() + $6::text::interval), $7)::text`,
@@ -54,7 +54,7 @@ export async function schedule(db, aggregate, key, type, payload, when, options)
 /** @type {typeof import("./worker.mjs").cancel} */
 export async function cancel(db, aggregate, key, type, options) {
   const sql = `SELECT ${quotedSchema(options)}.cancel($1, $2::text, $3) AS found`;
-  const [row] = await query(db, sql, [aggregate, keyText(key), type]);
+  const [row] = await send(db, sql, [aggregate, keyText(key), type]);
   return row.found;
 }
 
@@ -219,7 +219,7 @@ class Worker {
           this.#fail(new Error(`the worker cannot start: ${describe(error)}`));
         } else {
           if (code === "25006") this.#leaveServersExcept(undefined);
-          const advice = code === "42883" || code === "3F000" ? "check EVENTS_SCHEMA, or run `pillion setup --apply`" : "reconnecting in a second";
+          const advice = code === "42883" || code === "3F000" ? "check EVENTS_SCHEMA, upgrade pillion, or run `pillion setup --apply`" : "reconnecting in a second";
           console.error(`${advice}: ${connection.cutReason ?? describe(error)}`);
           await sleep(1000);
         }
@@ -818,7 +818,39 @@ function killIfFrozen(seconds) {
 }
 
 /**
- * Runs a statement in the caller's transaction, and returns its rows.
+ * Runs a statement in the caller's transaction, or throws if there is none. Unless the library reports a transaction, the
+ * server decides: a transaction's id outlasts its statement only inside one.
+ * @type {typeof query}
+ */
+async function send(db, sql, values) {
+  if (!reportsTransaction(db)) {
+    await query(db, "SELECT pg_current_xact_id()::text", []);
+    const [row] = await query(db, "SELECT pg_current_xact_id_if_assigned()::text AS id", []);
+    if (!row.id) {
+      throw new Error(
+        "emit, schedule and cancel need a transaction, but got a pool or a client without one, so they would commit separately from your data. " +
+          "Pass a handler's db, your ORM's transaction, or a client of pg after BEGIN",
+      );
+    }
+  }
+  return query(db, sql, values);
+}
+
+/**
+ * Whether `db` is known to be in a transaction. If a library renames one of these properties, `send` only takes longer.
+ * @param {any} db
+ */
+function reportsTransaction(db) {
+  const attempt = attempts.getStore();
+  if (attempt && (db === attempt.client || db === attempt.slot.orm)) return true;
+  if ("$queryRawUnsafe" in db) return db[Symbol.for("prisma.client.transaction.scope_context")] !== undefined;
+  // TypeORM's manager has a query runner, and Drizzle's session has a client of node-postgres.
+  const connection = db.queryRunner ?? db.session?.client ?? db;
+  return connection.isTransactionActive === true || connection.getTransactionStatus?.() === "T";
+}
+
+/**
+ * Runs a statement with any of the supported libraries, and returns its rows.
  * @param {Database} db
  * @param {string} sql Its parameters occur once each, in order.
  * @param {unknown[]} values
@@ -841,16 +873,56 @@ async function query(db, sql, values) {
 
 /** @param {unknown} key */
 function keyText(key) {
+  if (key?.toString === Object.prototype.toString) throw new TypeError("an object cannot be a key, because it has no text. Pass a string or a number");
   return key instanceof Date ? key.toISOString() : (key?.toString() ?? null);
+}
+
+/** @param {unknown} payload */
+function json(payload) {
+  return JSON.stringify(payload, jsonValue) ?? null;
 }
 
 /**
  * A bigint becomes a string, because JSON.parse would round it. `jsonb` refuses half of a surrogate pair, which a text
  * column stores as U+FFFD.
- * @param {unknown} payload
+ * @this {any} The object or array that has the value.
+ * @param {string} name
+ * @param {unknown} value It is the result of `toJSON` if the original has that method.
  */
-function json(payload) {
-  return JSON.stringify(payload, (_, value) => (typeof value === "bigint" || typeof value === "string" ? String(value).toWellFormed() : value)) ?? null;
+function jsonValue(name, value) {
+  const lost = describeLostValue(this, name, value);
+  if (lost) {
+    const place = name ? ` at ${JSON.stringify(name)}` : "";
+    throw new TypeError(`the payload has ${lost}${place}, which JSON cannot represent. Convert it to null, a string, an array or a plain object`);
+  }
+  return typeof value === "bigint" || typeof value === "string" ? String(value).toWellFormed() : value;
+}
+
+/**
+ * Names a value that JSON.stringify would drop or alter without an error. An undefined property and a method are not data,
+ * so they may be dropped.
+ * @param {any} holder
+ * @param {string} name
+ * @param {unknown} value
+ * @returns {string | undefined}
+ */
+function describeLostValue(holder, name, value) {
+  if (value === null) return types.isDate(holder[name]) ? "an invalid Date" : undefined;
+  switch (typeof value) {
+    case "number":
+      return Number.isFinite(value) ? undefined : String(value);
+    case "undefined":
+      return Array.isArray(holder) ? "undefined in an array" : undefined;
+    case "function":
+      return Array.isArray(holder) || name === "" ? "a function" : undefined;
+    case "symbol":
+      return "a symbol";
+    case "object": {
+      // The contents of a Map, a Set, an Error, a Promise and similar objects are not properties.
+      const type = Object.prototype.toString.call(value).slice("[object ".length, -1);
+      return type === "Object" || type === "Array" ? undefined : `a value of the type ${type}`;
+    }
+  }
 }
 
 /**

@@ -55,6 +55,12 @@ HEARTBEAT_SECONDS = 5
 STATEMENT_SECONDS = 30  # The limit for the worker's own statements, after which a connection counts as dead.
 ABANDONED_MAX = 10  # The number of hanging handlers at which a worker ends.
 DURATION_BUCKETS = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10, 30, 60]
+_IN_TRANSACTION = 2  # This is libpq's status PQTRANS_INTRANS.
+_NO_TRANSACTION = (
+    "emit, schedule and cancel need a transaction, but got a pool or a connection without one, so they would commit "
+    "separately from your data. Begin a transaction, as in `with db.transaction():`, and pass its connection or "
+    "session. SQLAlchemy begins none at the isolation level AUTOCOMMIT"
+)
 
 type Event = dict[str, Any]
 type Database = psycopg.Connection[dict[str, Any]]
@@ -112,7 +118,7 @@ def emit(db: Any, aggregate: str, key: object, event_type: str, payload: object,
     """Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits.
 
     `db` is a session or connection of SQLAlchemy, or a connection or cursor of psycopg, psycopg2 or asyncpg. If it is
-    async, await the result.
+    async, await the result. A pool, or a connection that is outside a transaction, is refused with a RuntimeError.
     """
     # This does not call the SQL function `emit`, which exists only in pillion's own schemas.
     sql = f"""INSERT INTO {_schema(db, schema)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
@@ -188,25 +194,24 @@ def share_trace_context(db: Database) -> None:
             db.execute("SELECT set_config('pillion.taken_context', %s, true)", [lines])
 
 
+class _NoTransaction(RuntimeError):
+    """Django's functions replace this error with one that names Django's fix."""
+
+
 def _execute(db: Any, sql: str, parameters: list[str | None], fetches: bool = False) -> Any:
     """Runs a statement in the caller's transaction. With `fetches`, the result is whether it has returned a row."""
 
     async def execute() -> bool | None:
-        if any(base.__module__.startswith("sqlalchemy.") for base in type(db).__mro__) and not hasattr(db, "cursor"):
-            # The service's own rows are written first, so that their locks put concurrent events in order.
-            if hasattr(db, "flush") and not getattr(db, "_flushing", False):
-                await _resolved(db.flush())
-            values = {f"p{index}": value for index, value in enumerate(parameters)}
-            statement = importlib.import_module("sqlalchemy").text(sql % tuple(f":{name}" for name in values))
-            result = await _resolved(db.execute(statement, values))
-        elif hasattr(db, "fetchrow"):
-            row = await db.fetchrow(sql % tuple(f"${index + 1}" for index in range(len(parameters))), *parameters)
-            return row is not None if fetches else None
-        else:
-            cursor = db if hasattr(db, "execute") else db.cursor()
-            result = await _resolved(cursor.execute(sql, parameters)) or cursor
-        return await _resolved(result.fetchone()) is not None if fetches else None
+        if not await _is_in_transaction(db):
+            raise _NoTransaction(_NO_TRANSACTION)
+        # The service's own rows are written first, so that their locks put concurrent events in order.
+        if _is_sqlalchemy(db) and hasattr(db, "flush") and not getattr(db, "_flushing", False):
+            await _resolved(db.flush())
+        return await _run_statement(db, sql, parameters, fetches)
 
+    # An engine, a sessionmaker and psycopg's pools cannot run a statement.
+    if not any(hasattr(db, name) for name in ("execute", "cursor", "fetchrow")):
+        raise _NoTransaction(_NO_TRANSACTION)
     is_async = hasattr(db, "__aenter__") or inspect.iscoroutinefunction(getattr(db, "execute", None))
     if not is_async:
         return _run_blocking(execute())
@@ -215,6 +220,52 @@ def _execute(db: Any, sql: str, parameters: list[str | None], fetches: bool = Fa
     if attempt := _attempt.get():
         attempt.expect_await(sending)
     return sending
+
+
+async def _is_in_transaction(db: Any) -> bool:
+    """Unless the driver reports a transaction, the server decides. An id outlasts its statement only inside one."""
+    if await _reports_transaction(db):
+        return True
+    await _run_statement(db, "SELECT pg_current_xact_id()", [], fetches=False)
+    has_id = "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL"
+    return bool(await _run_statement(db, has_id, [], fetches=True))
+
+
+async def _reports_transaction(db: Any) -> bool:
+    """Whether the driver is known to be in a transaction, or to begin one with its next statement."""
+    if _is_sqlalchemy(db):
+        if hasattr(db, "get_bind"):
+            # A session may choose its database by the kind of statement.
+            clause = importlib.import_module("sqlalchemy").text("")
+            db = await _resolved(db.connection(bind_arguments={"clause": clause}))
+        db = getattr(db, "sync_connection", db).connection.dbapi_connection
+    else:
+        db = getattr(db, "connection", db)  # It may be a cursor.
+    if getattr(db, "autocommit", None) is False:
+        return True
+    driver = getattr(db, "driver_connection", db)  # SQLAlchemy wraps an async driver.
+    if hasattr(driver, "is_in_transaction"):
+        return driver.is_in_transaction() is True
+    return getattr(getattr(driver, "info", None), "transaction_status", None) == _IN_TRANSACTION
+
+
+async def _run_statement(db: Any, sql: str, parameters: list[str | None], fetches: bool) -> bool | None:
+    if _is_sqlalchemy(db):
+        values = {f"p{index}": value for index, value in enumerate(parameters)}
+        statement = importlib.import_module("sqlalchemy").text(sql % tuple(f":{name}" for name in values))
+        result = await _resolved(db.execute(statement, values))
+    elif hasattr(db, "fetchrow"):
+        row = await db.fetchrow(sql % tuple(f"${index + 1}" for index in range(len(parameters))), *parameters)
+        return row is not None if fetches else None
+    else:
+        cursor = db if hasattr(db, "execute") else db.cursor()
+        result = await _resolved(cursor.execute(sql, parameters)) or cursor
+    return await _resolved(result.fetchone()) is not None if fetches else None
+
+
+def _is_sqlalchemy(db: object) -> bool:
+    """Its raw connections do not count, because they behave like a driver's."""
+    return any(base.__module__.startswith("sqlalchemy.") for base in type(db).__mro__) and not hasattr(db, "cursor")
 
 
 def _text(value: object) -> str | None:
@@ -244,10 +295,23 @@ def _as_json(value: Any) -> object:
         case set() | frozenset():
             return list(value)
         case _ if hasattr(value, "model_dump"):
-            return value.model_dump(mode="json", by_alias=True)
+            dumped = value.model_dump(mode="json", by_alias=True)
+            _refuse_lost_numbers(value.model_dump(by_alias=True), dumped)
+            return dumped
         case _ if dataclasses.is_dataclass(value):
             return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     raise TypeError(f"a payload cannot contain a value of the type {type(value).__name__}")
+
+
+def _refuse_lost_numbers(original: object, dumped: object) -> None:
+    """Pydantic dumps NaN and infinity as None unless the field is declared as a float."""
+    if dumped is None and isinstance(original, float) and not math.isfinite(original):
+        raise ValueError("a payload cannot contain NaN or infinity, because JSON has neither. Send None or a string")
+    if isinstance(original, dict) and isinstance(dumped, dict):
+        original, dumped = list(original.values()), list(dumped.values())
+    if isinstance(original, Collection) and isinstance(dumped, list):
+        for pair in zip(original, dumped, strict=False):
+            _refuse_lost_numbers(*pair)
 
 
 def _schema(db: object, schema: str | None = None) -> str:
@@ -632,7 +696,8 @@ class _Slot:
         if state == "0A000" and "received_events_session" in _error_context(error):
             self.worker._fail(ValueError(f"the worker cannot start: {str(error).splitlines()[0]}"))
         elif state in ("42883", "3F000"):
-            log.error("check EVENTS_SCHEMA, or run `pillion setup --apply`: %s", str(error).splitlines()[0])
+            advice = "check EVENTS_SCHEMA, upgrade pillion, or run `pillion setup --apply`"
+            log.error("%s: %s", advice, str(error).splitlines()[0])
         else:
             log.warning("reconnecting in a second: %s", str(error) or repr(error))
         if state == "25006":

@@ -123,7 +123,8 @@ type Discard struct{ Reason string }
 
 func (d Discard) Error() string { return d.Reason }
 
-// Tx is the caller's transaction, such as a pgx.Tx. Use [SQL] for database/sql and GORM.
+// Tx is the caller's transaction, such as a pgx.Tx. Use [SQL] for database/sql and GORM. A pool, or a connection that is
+// outside a transaction, also has this method, but is refused with an error.
 type Tx interface {
 	QueryRow(ctx context.Context, query string, arguments ...any) pgx.Row
 }
@@ -170,6 +171,9 @@ func (s Service) Emit(ctx context.Context, tx Tx, aggregate string, key any, eve
 	if err != nil {
 		return err
 	}
+	if err := requireTransaction(ctx, tx); err != nil {
+		return err
+	}
 	query := "SELECT " + s.function("emit") + "($1, $2, $3, $4::text::jsonb, nullif($5, ''))::text"
 	return tx.QueryRow(ctx, query, aggregate, text, eventType, encoded, traceContext(ctx)).Scan(new(string))
 }
@@ -188,6 +192,9 @@ func (s Service) Schedule(
 	if err != nil {
 		return err
 	}
+	if err := requireTransaction(ctx, tx); err != nil {
+		return err
+	}
 	// An empty context starts a trace, whereas NULL continues that of the event which this transaction has taken.
 	lines := sql.NullString{Valid: true}
 	if !slices.Contains(options, NewTrace) {
@@ -204,8 +211,49 @@ func (s Service) Cancel(ctx context.Context, tx Tx, aggregate string, key any, e
 	if err != nil {
 		return false, err
 	}
+	if err := requireTransaction(ctx, tx); err != nil {
+		return false, err
+	}
 	err = tx.QueryRow(ctx, "SELECT "+s.function("cancel")+"($1, $2, $3)", aggregate, text, eventType).Scan(&found)
 	return found, err
+}
+
+var errNoTransaction = errors.New("Emit, Schedule and Cancel need a transaction, but got a pool or a connection without one, " +
+	"so they would commit separately from your data. Pass a handler's tx, or the transaction from Begin")
+
+// requireTransaction lets the server decide unless tx is known to be a transaction. A transaction's id outlasts its
+// statement only inside one.
+func requireTransaction(ctx context.Context, tx Tx) error {
+	if isKnownTransaction(tx) {
+		return nil
+	}
+	if err := tx.QueryRow(ctx, "SELECT pg_current_xact_id()::text").Scan(new(string)); err != nil {
+		return err
+	}
+	var hasID bool
+	if err := tx.QueryRow(ctx, "SELECT pg_current_xact_id_if_assigned() IS NOT NULL").Scan(&hasID); err != nil {
+		return err
+	}
+	if !hasID {
+		return errNoTransaction
+	}
+	return nil
+}
+
+func isKnownTransaction(tx Tx) bool {
+	adapter, isAdapter := tx.(sqlAdapter)
+	if !isAdapter {
+		_, isTransaction := tx.(pgx.Tx)
+		return isTransaction
+	}
+	if db, isDB := adapter.tx.(*sql.DB); isDB {
+		return db.Driver() == handlerDriver
+	}
+	// Of database/sql's types, only a transaction has this method. GORM's wrapper of one has it too.
+	_, isTransaction := adapter.tx.(interface {
+		StmtContext(context.Context, *sql.Stmt) *sql.Stmt
+	})
+	return isTransaction
 }
 
 func (s Service) function(name string) string {
@@ -470,7 +518,7 @@ func (w *worker) keepConnected(ctx context.Context, slot *slot, work func(*conne
 		case "25006":
 			w.leaveServersExcept("")
 		case "42883", "3F000":
-			advice = "check EVENTS_SCHEMA, or run `pillion setup --apply`"
+			advice = "check EVENTS_SCHEMA, upgrade pillion, or run `pillion setup --apply`"
 		}
 		log.Printf("%s: %v", advice, err)
 		sleep(ctx, time.Second)
@@ -1512,11 +1560,14 @@ func (g batchGuard) TraceBatchStart(ctx context.Context, _ *pgx.Conn, data pgx.T
 func (batchGuard) TraceBatchQuery(context.Context, *pgx.Conn, pgx.TraceBatchQueryData) {}
 func (batchGuard) TraceBatchEnd(context.Context, *pgx.Conn, pgx.TraceBatchEndData)     {}
 
+// handlerDriver distinguishes a handler's [DB] from the service's own.
+var handlerDriver driver.Driver = new(stdlib.Driver)
+
 // sqlConnector creates the connections of a handler's [DB], which all share the attempt's connection.
 type sqlConnector struct{ attempt *attempt }
 
 func (c sqlConnector) Connect(context.Context) (driver.Conn, error) { return &sqlConn{c.attempt}, nil }
-func (sqlConnector) Driver() driver.Driver                          { return stdlib.GetDefaultDriver() }
+func (sqlConnector) Driver() driver.Driver                          { return handlerDriver }
 
 // sqlConn passes statements to pgx's driver for database/sql, so that values are converted as in the service.
 type sqlConn struct{ attempt *attempt }

@@ -210,10 +210,12 @@ public final class Events {
     /**
      * Publishes an event to the topic {@code outbox.event.<aggregate>} if the connection's transaction commits. The key
      * becomes text, so 42 and "42" are the same key. A String payload is JSON text, and any other needs {@link #json}.
+     *
+     * @throws IllegalStateException if the connection is outside a transaction
      */
     public void emit(Connection db, String aggregate, Object key, String type, Object payload) throws SQLException {
         var sql = "SELECT " + schema + ".emit(?, ?, ?, ?::jsonb, ?)";
-        query(db, sql, aggregate, keyText(key), type, jsonText(payload), traceContext(Context.current()));
+        send(db, sql, aggregate, keyText(key), type, jsonText(payload), traceContext(Context.current()));
     }
 
     /** Like {@link #emit}, but publishes the event at a later time. */
@@ -221,12 +223,12 @@ public final class Events {
         throws SQLException {
         var lines = List.of(options).contains(ScheduleOption.NEW_TRACE) ? "" : traceContext(Context.current());
         var sql = "SELECT " + schema + ".schedule(?, ?, ?, ?::jsonb, ?, ?)";
-        query(db, sql, aggregate, keyText(key), type, jsonText(payload), at.atOffset(ZoneOffset.UTC), lines);
+        send(db, sql, aggregate, keyText(key), type, jsonText(payload), at.atOffset(ZoneOffset.UTC), lines);
     }
 
     /** Deletes a key's scheduled events of this type. Returns false if there are none, as after they were sent. */
     public boolean cancel(Connection db, String aggregate, Object key, String type) throws SQLException {
-        return !query(db, "SELECT 1 WHERE " + schema + ".cancel(?, ?, ?)", aggregate, keyText(key), type).isEmpty();
+        return !send(db, "SELECT 1 WHERE " + schema + ".cancel(?, ?, ?)", aggregate, keyText(key), type).isEmpty();
     }
 
     /** Sends in Spring's current transaction on the data source, or in that of the running handler. Its errors are Spring's. */
@@ -505,7 +507,7 @@ public final class Events {
                     var state = String.valueOf(error.getSQLState());
                     if (state.equals("25006")) leaveServersExcept(null);
                     var isMissing = state.equals("42883") || state.equals("3F000");
-                    var advice = isMissing ? "check EVENTS_SCHEMA, or run `pillion setup --apply`" : "reconnecting in a second";
+                    var advice = isMissing ? "check EVENTS_SCHEMA, upgrade pillion, or run `pillion setup --apply`" : "reconnecting in a second";
                     LOG.log(Level.WARNING, advice + ": " + describe(error));
                     Thread.sleep(1000);
                 }
@@ -1509,10 +1511,6 @@ public final class Events {
             throw new IllegalStateException("Spring has no transaction on this data source. Use @Transactional or a TransactionTemplate");
         }
 
-        private static boolean isLent(Connection db) {
-            return Proxy.isProxyClass(db.getClass()) && Proxy.getInvocationHandler(db) instanceof Attempt.Guard;
-        }
-
         /** Spring rolls a transaction back only after an unchecked exception. */
         static RuntimeException translate(SQLException error) {
             try {
@@ -1644,6 +1642,26 @@ public final class Events {
         var propagator = GlobalOpenTelemetry.get().getPropagators().getTextMapPropagator();
         propagator.inject(context, lines, (all, name, value) -> all.add(name + "=" + value));
         return lines.toString().contains("traceparent=") ? lines.toString() : null;
+    }
+
+    /**
+     * Runs a statement in the caller's transaction, or throws if there is none. Unless the connection is known to have one,
+     * the server decides: a transaction's id outlasts its statement only inside one.
+     */
+    private static List<String[]> send(Connection db, String sql, Object... parameters) throws SQLException {
+        if (!isLent(db) && db.getAutoCommit()) {
+            query(db, "SELECT pg_current_xact_id()");
+            if (query(db, "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL").isEmpty()) {
+                throw new IllegalStateException("emit, schedule and cancel need a transaction, but got a connection without one, "
+                    + "so they would commit separately from your data. Pass a handler's connection, or call setAutoCommit(false) and then commit");
+            }
+        }
+        return query(db, sql, parameters);
+    }
+
+    /** Whether a worker has passed this connection to a handler. */
+    private static boolean isLent(Connection db) {
+        return Proxy.isProxyClass(db.getClass()) && Proxy.getInvocationHandler(db) instanceof Attempt.Guard;
     }
 
     /** Runs a statement, and returns its rows as text. */
