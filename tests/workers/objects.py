@@ -62,6 +62,7 @@ COMMITTING = {
         "copy": "copied",
         "cursor": "1000",
         "transactional": "committed read",
+        "wrapped connection": "false",
         "keys": "00000000-0000-0000-0000-000000000007 100 2027-03-01T00:00:00Z 8",
     },
 }
@@ -70,8 +71,8 @@ FAILING = {
     "psycopg": {"beside": BESIDE, "not awaited": "has not awaited", "thread": "time limit"},
     "sqlalchemy": {"cancelled": "TimeoutError", "routed": "afterwards", "driver rollback": ENDED},
     "django": {"marked": "for a rollback", "overdue": "time limit"},
-    "pg": {"beside": BESIDE},
-    "drizzle": {},
+    "pg": {"beside": BESIDE, "service's pool": "need a transaction"},
+    "drizzle": {"service's pool": "need a transaction"},
     "go": {
         "conn commit": ENDED,
         "conn rollback": ENDED,

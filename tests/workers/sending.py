@@ -1,62 +1,121 @@
-"""Sends events with each worker inside the transactions of its language's usual pools and ORMs. No pillion runs.
+"""Sends events with each worker through its language's usual pools and ORMs, directly and through PgBouncer.
 
 Usage: sending.py PILLION [python|django|node|go|java]
 
-For each library, a program in `sending` commits one event and one scheduled event, with the library's name as their
-key. It also cancels a scheduled event, and rolls back a second transaction. Django's own tests make its assertions.
+No pillion runs. In each kind of transaction, a program in `sending` commits one event and one scheduled event, with the
+kind's name as their key. It also cancels a scheduled event, and rolls back a second transaction. It then tries what the
+worker must refuse, with the key `refused`, and prints a line `refused: CASE` for each error that names the right cause.
+Django's program is an ordinary test suite, which checks its own database.
 """
 
-import signal
 import sys
+from dataclasses import dataclass, field
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
+from stage import ROOT, Server, expect
+
 sys.path.insert(0, str(ROOT / "tests/peers"))
-from harness import Failed, Postgres, run, scratch_folder
+from harness import run, scratch_folder
 
-PROGRAMS = {
-    "python": (
+
+@dataclass(frozen=True)
+class Cases:
+    file: str
+    reported: list[str] = field(default_factory=list)  # The library reports these transactions, at no cost.
+    unreported: list[str] = field(default_factory=list)  # The worker must ask the server about these transactions.
+    outside: list[str] = field(default_factory=list)  # These objects have no transaction.
+    values: list[str] = field(default_factory=list)  # An event cannot have these values.
+
+
+CASES = {
+    "python": Cases(
         "send.py",
-        ["asyncpg", "psycopg async", "psycopg pool", "psycopg2"]
-        + ["sqlalchemy async", "sqlalchemy connection", "sqlalchemy run_sync", "sqlalchemy session"],
+        reported=["asyncpg", "psycopg async", "psycopg block", "psycopg cursor", "psycopg pool", "psycopg2"]
+        + ["sqlalchemy async", "sqlalchemy async connection", "sqlalchemy routing", "sqlalchemy connection"]
+        + ["sqlalchemy lazy", "sqlalchemy lazy async", "sqlalchemy run_sync", "sqlalchemy scoped"]
+        + ["sqlalchemy session"],
+        unreported=["psycopg2 block", "wrapper"],
+        outside=["asyncpg", "asyncpg pool", "connect", "psycopg async", "psycopg cursor", "psycopg pool", "psycopg2"]
+        + ["sqlalchemy async", "sqlalchemy connection", "sqlalchemy engine", "sqlalchemy session", "wrapper"],
+        values=["infinity", "NaN", "NaN in a model", "NaN in a model's dict", "object"],
     ),
-    "django": ("django_tests.py", []),
-    "node": ("send.mjs", ["drizzle", "pg pool", "prisma", "typeorm"]),
-    "go": ("send.go", ["database/sql", "gorm", "pgxpool"]),
-    "java": ("Send.java", ["jdbc", "spring"]),
+    "django": Cases("django_tests.py", outside=["autocommit", "on_commit"], values=["NaN"]),
+    "node": Cases(
+        "send.mjs",
+        reported=["drizzle", "drizzle nested", "pg pool", "prisma", "prisma extended", "typeorm"],
+        unreported=["pg queued BEGIN", "wrapper"],
+        outside=["drizzle", "drizzle ended", "pg client", "pg pool", "prisma", "typeorm", "typeorm manager", "wrapper"],
+        values=["Error", "function in an array", "hole", "infinity", "invalid Date", "Map", "NaN", "object as a key"]
+        + ["Promise", "Set", "symbol", "typed array", "undefined in an array"],
+    ),
+    "go": Cases(
+        "send.go",
+        reported=["database/sql", "gorm", "gorm prepared", "pgxpool"],
+        unreported=["pgx connection", "wrapper"],
+        outside=["database/sql", "database/sql connection", "gorm", "pgx connection", "pgxpool", "wrapper"],
+        values=["infinity", "NaN"],
+    ),
+    "java": Cases(
+        "Send.java",
+        reported=["jdbc", "spring", "spring connection"],
+        unreported=["jdbc BEGIN"],
+        outside=["jdbc", "spring", "spring connection"],
+    ),
 }
-EFFECTS = """SELECT concat_ws(' ', aggregateid, type, payload) FROM (
-    SELECT aggregateid, type, payload FROM pillion.outbox UNION ALL
-    SELECT aggregateid, type, payload FROM pillion.scheduled_events WHERE deliver_at > now() + interval '50 minutes') e
-    ORDER BY aggregateid, type"""
+OPERATIONS = ["emit", "schedule", "cancel"]
+
+# The function in `public` hides PostgreSQL's own, so that each event shows whether its transaction has called it.
+PREPARATION = """
+CREATE FUNCTION public.pg_current_xact_id() RETURNS xid8 LANGUAGE sql
+    AS $$ SELECT set_config('test.check', 'unreported', true); SELECT pg_catalog.pg_current_xact_id() $$;
+ALTER TABLE pillion.outbox ADD kind text DEFAULT coalesce(nullif(current_setting('test.check', true), ''), 'reported');
+SELECT pillion.schedule('order', 'refused', 'Kept', '{"a": 1}', now() + interval '1 hour');
+"""
+EFFECTS = """SELECT string_agg(concat_ws(' ', aggregateid, type, payload, kind), '|') FROM (
+    SELECT aggregateid, type, payload, kind FROM pillion.outbox UNION ALL
+    SELECT aggregateid, type, payload, NULL FROM pillion.scheduled_events WHERE deliver_at > now() + interval '50 minutes') e"""
 
 
-def check(pillion, language, folder):
-    file, libraries = PROGRAMS[language]
-    service = folder / "service"
+def check(cases, command, server, tables, is_pooled):
+    database = "pooled" if is_pooled else "direct"
+    server.postgres.query(f"CREATE DATABASE {database} OWNER service")
+    server.query(database, tables + PREPARATION)
+    place = f"127.0.0.1:{server.port(is_pooled)}/{database}"
+    jdbc = f"jdbc:postgresql://{place}?user=service&prepareThreshold=0"  # PgBouncer may not keep prepared statements.
+    output = run(command, {"DATABASE_URL": f"postgresql://service@{place}", "JDBC_DATABASE_URL": jdbc})
+
+    refusals = [line.removeprefix("refused: ") for line in output.splitlines() if line.startswith("refused: ")]
+    expected = [f"{operation} with {name}" for name in cases.outside for operation in OPERATIONS] + cases.values
+    expect_same("refusals", refusals, expected)
+
+    expected = [f'{name} Kept {{"a": 1}}' for name in [*cases.reported, *cases.unreported, "refused"]]
+    expected += [f'{name} Sent {{"a": 1}} reported' for name in cases.reported]
+    expected += [f'{name} Sent {{"a": 1}} unreported' for name in cases.unreported]
+    expect_same("events", server.query(database, EFFECTS).split("|"), expected)
+
+
+def expect_same(description, found, expected):
+    expect(f"missing {description}", sorted(set(expected) - set(found)), [])
+    expect(description, sorted(found), sorted(expected))
+
+
+def main(pillion, language, folder):
+    cases, service = CASES[language], folder / "service"
     service.mkdir()
     build = ROOT / "tests/tests/subscriptions/build_worker.sh"
-    command = run([build, pillion, language, HERE / "sending" / file, service, "libraries"], seconds=1200).splitlines()
-
-    postgres = Postgres(folder)
-    try:
-        postgres.query(run([pillion, "generate", "test-tables"]))
-        jdbc = f"jdbc:postgresql://127.0.0.1:{postgres.port}/postgres?user=postgres"
-        run(command, {"DATABASE_URL": postgres.url, "JDBC_DATABASE_URL": jdbc})
-        found = [effect for (effect,) in postgres.query(EFFECTS)]
-    finally:
-        postgres.program.process.send_signal(signal.SIGINT)
-        postgres.stop()
-    expected = [f'{name} {event_type} {{"a": 1}}' for name in libraries for event_type in ("Kept", "Sent")]
-    if found != expected:
-        raise Failed(f"{language}: expected {expected}, found {found}")
-    print(f"{language}: sends inside the transactions of {', '.join(libraries) or 'its tests'}", flush=True)
+    program = ROOT / "tests/workers/sending" / cases.file
+    command = run([build, pillion, language, program, service, "libraries"], seconds=1200).splitlines()
+    tables = run([pillion, "generate", "test-tables"])
+    with Server(folder / "server", "") as server:
+        server.postgres.query("ALTER ROLE service CREATEDB; ALTER ROLE service SET search_path = public, pg_catalog")
+        for is_pooled in [False, True]:
+            check(cases, command, server, tables, is_pooled)
+    print(f"{language}: sends only inside a transaction, directly and through PgBouncer", flush=True)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(PROGRAMS):
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(CASES):
         sys.exit(__doc__)
-    for name in sys.argv[2:] or PROGRAMS:
+    for name in sys.argv[2:] or CASES:
         with scratch_folder() as scratch:
-            check(Path(sys.argv[1]).resolve(), name, scratch)
+            main(Path(sys.argv[1]).resolve(), name, scratch)

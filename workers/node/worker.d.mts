@@ -106,7 +106,10 @@ export function batch<Data = any, Db = pg.Client>(
   options?: { size?: number },
 ): BatchHandler<Data, Db>;
 
-/** Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. */
+/**
+ * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. It rejects a pool, a client
+ * that is outside a transaction, and a payload with a value that JSON cannot represent, such as NaN or a Map.
+ */
 export function emit(db: Database, aggregate: string, key: Key, type: string, payload: unknown, options?: SendOptions): Promise<void>;
 
 /** Like `emit`, but publishes the event at a time, or after a delay such as "15 minutes". */

@@ -29,6 +29,7 @@ import org.postgresql.core.BaseConnection;
 import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
@@ -126,6 +127,10 @@ public class Handlers {
                 LEDGER.book("committed", false);
                 fails(() -> LEDGER.book("undone", true));
                 insert(LEDGER.read());
+            }
+            case "wrapped connection" -> {
+                var wrapped = new TransactionAwareDataSourceProxy(SOURCE).getConnection();
+                insert(Boolean.toString(EVENTS.cancel(wrapped, "order", 1, "Unknown")));
             }
             case "keys" -> {
                 for (var key : List.of(8L, new UUID(0, 7), new BigDecimal("1E+2"), Instant.parse("2027-03-01T00:00:00Z"))) {

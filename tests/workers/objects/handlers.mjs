@@ -1,7 +1,8 @@
 // The cases of objects.py for Node.js. The event's key selects the handler, and LIBRARY is `drizzle` or `pg`.
 import { setTimeout as sleep } from "node:timers/promises";
 import { drizzle } from "drizzle-orm/node-postgres";
-import { Discard, serve } from "./worker.mjs";
+import pg from "pg";
+import { Discard, emit, serve } from "./worker.mjs";
 
 const insert = (key, name) => `INSERT INTO effects (key, name) VALUES ('${key}', '${name}')`;
 
@@ -24,6 +25,7 @@ const handlers = {
       await db.execute("SELECT 1");
       throw new Discard("invalid");
     }),
+  "service's pool": () => emit(new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true }), "order", 1, "Sent", {}),
   beside: (db, key) => Promise.all([transfer(db, key, 300, true), sleep(100).then(() => transfer(db, key, 400, false))]),
   callback: (db, key) => new Promise((resolve) => db.query("BEGIN", () => db.query(insert(key, "kept"), () => db.query("COMMIT", resolve)))),
 };

@@ -1,7 +1,10 @@
+import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Instant;
 import java.util.Map;
+import javax.sql.DataSource;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -10,48 +13,93 @@ import tools.jackson.databind.json.JsonMapper;
 
 public class Send {
     static final String URL = System.getenv("JDBC_DATABASE_URL");
+    static final DataSource SOURCE = new DriverManagerDataSource(URL);
     static final Instant AT = Instant.now().plusSeconds(3600);
 
-    static void sendWithJdbc(boolean commits) throws SQLException {
+    interface Call {
+        void run() throws SQLException;
+    }
+
+    static void send(Connection db, String name) throws SQLException {
         var events = new Events();
+        events.emit(db, "order", name, "Sent", "{\"a\": 1}");
+        events.schedule(db, "order", name, "Kept", "{\"a\": 1}", AT);
+        events.schedule(db, "order", name, "Cancelled", null, AT);
+        checkCancellations(events.cancel(db, "order", name, "Cancelled"), events.cancel(db, "order", name, "Cancelled"));
+    }
+
+    static void sendWithJdbc(boolean commits) throws SQLException {
         try (var db = DriverManager.getConnection(URL)) {
             db.setAutoCommit(false);
-            events.emit(db, "order", "jdbc", "Sent", "{\"a\": 1}");
-            events.schedule(db, "order", "jdbc", "Kept", "{\"a\": 1}", AT);
-            events.schedule(db, "order", "jdbc", "Cancelled", null, AT);
-            checkCancellations(events.cancel(db, "order", "jdbc", "Cancelled"), events.cancel(db, "order", "jdbc", "Cancelled"));
+            send(db, "jdbc");
             if (commits) db.commit();
             else db.rollback();
+        }
+        // The driver stays in auto-commit mode.
+        try (var db = DriverManager.getConnection(URL)) {
+            db.createStatement().execute("BEGIN");
+            send(db, "jdbc BEGIN");
+            db.createStatement().execute(commits ? "COMMIT" : "ROLLBACK");
         }
     }
 
     static void sendWithSpring(boolean commits) {
         var mapper = new JsonMapper();
         var events = new Events().json(mapper::writeValueAsString, mapper::readValue);
-        var source = new DriverManagerDataSource(URL);
-        new TransactionTemplate(new JdbcTransactionManager(source)).executeWithoutResult(transaction -> {
-            events.emit(source, "order", "spring", "Sent", Map.of("a", 1));
-            events.schedule(source, "order", "spring", "Kept", Map.of("a", 1), AT);
-            events.schedule(source, "order", "spring", "Cancelled", null, AT);
-            checkCancellations(events.cancel(source, "order", "spring", "Cancelled"), events.cancel(source, "order", "spring", "Cancelled"));
+        new TransactionTemplate(new JdbcTransactionManager(SOURCE)).executeWithoutResult(transaction -> {
+            events.emit(SOURCE, "order", "spring", "Sent", Map.of("a", 1));
+            events.schedule(SOURCE, "order", "spring", "Kept", Map.of("a", 1), AT);
+            events.schedule(SOURCE, "order", "spring", "Cancelled", null, AT);
+            checkCancellations(events.cancel(SOURCE, "order", "spring", "Cancelled"), events.cancel(SOURCE, "order", "spring", "Cancelled"));
             if (!commits) transaction.setRollbackOnly();
         });
-        try {
-            events.emit(source, "order", "spring", "Outside", null);
-            throw new AssertionError("an event was sent outside a transaction");
-        } catch (IllegalStateException error) {
-            if (!error.getMessage().contains("no transaction")) throw error;
-        }
+    }
+
+    /** Spring's test framework begins and ends a test's transaction with these calls. */
+    static void sendWithSpringsConnection(boolean commits) throws SQLException {
+        var manager = new JdbcTransactionManager(SOURCE);
+        var transaction = manager.getTransaction(null);
+        send(DataSourceUtils.getConnection(SOURCE), "spring connection");
+        if (commits) manager.commit(transaction);
+        else manager.rollback(transaction);
     }
 
     static void checkCancellations(boolean first, boolean second) {
         if (!first || second) throw new AssertionError("cancel has returned a wrong result");
     }
 
+    /** Prints the case if the call fails with the right cause. */
+    static void attempt(String name, Call call, String cause) throws SQLException {
+        try {
+            call.run();
+        } catch (IllegalStateException error) {
+            if (!error.getMessage().contains(cause)) throw error;
+            System.out.println("refused: " + name);
+        }
+    }
+
+    static void sendOutside(Connection db, String name) throws SQLException {
+        var events = new Events();
+        attempt("emit with " + name, () -> events.emit(db, "order", "refused", "Sent", null), "need a transaction");
+        attempt("schedule with " + name, () -> events.schedule(db, "order", "refused", "Scheduled", null, AT), "need a transaction");
+        attempt("cancel with " + name, () -> events.cancel(db, "order", "refused", "Kept"), "need a transaction");
+    }
+
+    static void sendOutsideWithSpring() throws SQLException {
+        var events = new Events();
+        attempt("emit with spring", () -> events.emit(SOURCE, "order", "refused", "Sent", null), "no transaction");
+        attempt("schedule with spring", () -> events.schedule(SOURCE, "order", "refused", "Scheduled", null, AT), "no transaction");
+        attempt("cancel with spring", () -> events.cancel(SOURCE, "order", "refused", "Kept"), "no transaction");
+    }
+
     public static void main(String[] arguments) throws SQLException {
         for (var commits : new boolean[] {true, false}) {
             sendWithJdbc(commits);
             sendWithSpring(commits);
+            sendWithSpringsConnection(commits);
         }
+        sendOutside(DriverManager.getConnection(URL), "jdbc");
+        sendOutside(DataSourceUtils.getConnection(SOURCE), "spring connection");
+        sendOutsideWithSpring();
     }
 }

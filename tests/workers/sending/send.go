@@ -4,8 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log"
+	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -39,8 +42,40 @@ func send(tx events.Tx, name string, result error) error {
 	return result
 }
 
+// wrapper is a service's own layer, which hides its driver's type.
+type wrapper struct{ events.Tx }
+
+// report prints the case if it has failed with the right cause.
+func report(name string, err error, cause string) {
+	if err == nil {
+		return
+	}
+	if !strings.Contains(err.Error(), cause) {
+		log.Fatal(err)
+	}
+	fmt.Println("refused:", name)
+}
+
+func sendOutside(db events.Tx, name string) {
+	var service events.Service
+	ctx, at := context.Background(), time.Now().Add(time.Hour)
+	report("emit with "+name, service.Emit(ctx, db, "order", "refused", "Sent", nil), "need a transaction")
+	report("schedule with "+name, service.Schedule(ctx, db, "order", "refused", "Scheduled", nil, at), "need a transaction")
+	_, err := service.Cancel(ctx, db, "order", "refused", "Kept")
+	report("cancel with "+name, err, "need a transaction")
+}
+
+func sendInvalidValues(tx pgx.Tx) error {
+	for name, number := range map[string]float64{"NaN": math.NaN(), "infinity": math.Inf(-1)} {
+		report(name, events.Service{}.Emit(context.Background(), tx, "order", "refused", "Sent", []float64{number}), "unsupported value")
+	}
+	return nil
+}
+
 func main() {
-	ctx, url := context.Background(), os.Getenv("DATABASE_URL")
+	// PgBouncer may not keep prepared statements.
+	ctx, url := context.Background(), os.Getenv("DATABASE_URL")+"?default_query_exec_mode=exec"
+	connection := must(pgx.Connect(ctx, url))
 	pool, database, orm := must(pgxpool.New(ctx, url)), must(sql.Open("pgx", url)), must(gorm.Open(postgres.Open(url)))
 	for _, result := range []error{nil, errRollback} {
 		pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return send(tx, "pgxpool", result) })
@@ -50,5 +85,19 @@ func main() {
 			tx.Commit()
 		}
 		tx.Rollback()
+
+		orm.Session(&gorm.Session{PrepareStmt: true}).Transaction(func(tx *gorm.DB) error {
+			return send(events.SQL(tx.Statement.ConnPool), "gorm prepared", result)
+		})
+		pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return send(wrapper{tx}, "wrapper", result) })
+		pgx.BeginFunc(ctx, connection, func(pgx.Tx) error { return send(connection, "pgx connection", result) })
 	}
+
+	sendOutside(pool, "pgxpool")
+	sendOutside(connection, "pgx connection")
+	sendOutside(wrapper{pool}, "wrapper")
+	sendOutside(events.SQL(database), "database/sql")
+	sendOutside(events.SQL(must(database.Conn(ctx))), "database/sql connection")
+	sendOutside(events.SQL(orm.Statement.ConnPool), "gorm")
+	must(0, pgx.BeginFunc(ctx, pool, sendInvalidValues))
 }

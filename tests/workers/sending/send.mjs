@@ -12,12 +12,22 @@ const pool = new pg.Pool({ connectionString: url });
 const prisma = new PrismaClient({ adapter: new PrismaPg({ connectionString: url }) });
 const typeorm = await new DataSource({ type: "postgres", url }).initialize();
 
+/** A service's own layer, which hides its driver's state. */
+const wrap = (db) => ({ query: (sql, values) => db.query(sql, values) });
+
+async function inTransaction(work, { awaitsBegin = true } = {}) {
+  const client = await pool.connect();
+  const begin = client.query("BEGIN");
+  if (awaitsBegin) await begin;
+  await work(client).then(() => client.query("COMMIT")).finally(() => client.release(true));
+}
+
 const transactions = {
-  async "pg pool"(work) {
-    const client = await pool.connect();
-    await client.query("BEGIN");
-    await work(client).then(() => client.query("COMMIT")).finally(() => client.release(true));
-  },
+  "pg pool": inTransaction,
+  "pg queued BEGIN": (work) => inTransaction(work, { awaitsBegin: false }),
+  wrapper: (work) => inTransaction((client) => work(wrap(client))),
+  "drizzle nested": (work) => drizzle(pool).transaction((tx) => tx.transaction(work)),
+  "prisma extended": (work) => prisma.$extends({ name: "extension" }).$transaction(work),
   drizzle: (work) => drizzle(pool).transaction(work),
   prisma: (work) => prisma.$transaction(work),
   typeorm: (work) => typeorm.transaction(work),
@@ -33,4 +43,67 @@ for (const [name, transaction] of Object.entries(transactions)) {
   await transaction(send);
   await assert.rejects(transaction((db) => send(db).then(() => Promise.reject(rollback))), rollback);
 }
+
+/** Prints the case if the call fails with such an error. */
+async function attempt(name, call, pattern) {
+  await call().catch((error) => {
+    assert.match(error.message, pattern);
+    console.log(`refused: ${name}`);
+  });
+}
+
+const idleClient = await pool.connect();
+const outside = {
+  "pg pool": pool,
+  "pg client": idleClient,
+  wrapper: wrap(pool),
+  drizzle: drizzle(pool),
+  "drizzle ended": await drizzle(pool).transaction(async (tx) => tx),
+  prisma,
+  typeorm,
+  "typeorm manager": typeorm.manager,
+};
+for (const [name, db] of Object.entries(outside)) {
+  await attempt(`emit with ${name}`, () => emit(db, "order", "refused", "Sent", {}), /need a transaction/);
+  await attempt(`schedule with ${name}`, () => schedule(db, "order", "refused", "Scheduled", {}, "1 hour"), /need a transaction/);
+  await attempt(`cancel with ${name}`, () => cancel(db, "order", "refused", "Kept"), /need a transaction/);
+}
+idleClient.release();
+
+const invalidValues = {
+  NaN: NaN,
+  infinity: [-Infinity],
+  "invalid Date": new Date("never"),
+  "undefined in an array": [undefined],
+  hole: new Array(1),
+  "function in an array": [() => 1],
+  symbol: Symbol("total"),
+  Map: new Map([["a", 1]]),
+  Set: new Set([1]),
+  Error: new Error("declined"),
+  Promise: Promise.resolve(1),
+  "typed array": Uint8Array.of(1),
+};
+await inTransaction(async (db) => {
+  for (const [name, total] of Object.entries(invalidValues)) {
+    await attempt(name, () => emit(db, "order", "refused", "Sent", { total }), /at "(total|0)", which JSON cannot represent/);
+  }
+  await attempt("object as a key", () => emit(db, "order", { id: 1 }, "Sent", {}), /cannot be a key/);
+});
+
+class Line {
+  price = { toJSON: () => "9.90" };
+  describe = () => "a method";
+}
+const ordinaryValues = { at: new Date(0), count: 2n ** 64n, line: new Line(), list: [null, 0.5], absent: undefined, map: Object.create(null) };
+const checkOrdinaryValues = async (db) => {
+  await emit(db, "order", "values", "Sent", ordinaryValues);
+  await emit(db, "order", "values", "Sent", undefined);
+  const { rows } = await db.query("SELECT payload FROM pillion.outbox WHERE aggregateid = 'values' ORDER BY seq");
+  const payload = { at: "1970-01-01T00:00:00.000Z", count: "18446744073709551616", line: { price: "9.90" }, list: [null, 0.5], map: {} };
+  assert.deepEqual(rows, [{ payload }, { payload: null }]);
+  throw rollback;
+};
+await assert.rejects(inTransaction(checkOrdinaryValues), rollback);
+
 await Promise.all([pool.end(), prisma.$disconnect(), typeorm.destroy()]);

@@ -32,7 +32,10 @@ type Handler = Callable[[Event], object]
 
 
 def emit(aggregate: str, key: object, event_type: str, payload: object, *, using: str | None = None) -> None:
-    """Publishes an event to the topic outbox.event.<aggregate> if the current `transaction.atomic` commits."""
+    """Publishes an event to the topic outbox.event.<aggregate> if the current `transaction.atomic` commits.
+
+    Outside a transaction, it raises TransactionManagementError.
+    """
     with _sending_cursor(using) as cursor:
         _events.emit(cursor, aggregate, key, event_type, _encoded(payload), schema=_schema_name())
 
@@ -249,9 +252,18 @@ def query(sql: str, *parameters: Any, using: str | None = None) -> dict[str, Any
         return dict(zip((column[0] for column in cursor.description), row, strict=True)) if row else None
 
 
-def _sending_cursor(using: str | None) -> Any:
+@contextmanager
+def _sending_cursor(using: str | None) -> Iterator[Any]:
     _create_tables_for_tests(using)
-    return connections[_alias(using)].cursor()
+    alias = _alias(using)
+    try:
+        with connections[alias].cursor() as cursor:
+            yield cursor
+    except _events._NoTransaction:
+        raise transaction.TransactionManagementError(
+            f"emit, schedule and cancel need a transaction, but the database {alias!r} has none, so they would commit "
+            "separately from your data. Call them inside `transaction.atomic`, together with your changes"
+        ) from None
 
 
 def _alias(using: str | None) -> str:
