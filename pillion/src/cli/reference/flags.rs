@@ -9,49 +9,82 @@ use super::cell;
 const HEADER: &str = "| Flag or argument | Description |\n|-|-|\n";
 /// A flag is described only once if at least this many commands have it with the same description.
 const COMMON_MIN: usize = 10;
+/// The same minimum for the subcommands of one command, whose section then describes the flag.
+const SHARED_MIN: usize = 2;
+
+/// Flags that one section describes for several commands.
+struct Described {
+    /// A link to that section.
+    link: String,
+    rows: Vec<String>,
+}
 
 /// `root` must be built, so that each command knows its full name.
 pub(super) fn document(root: &Command) -> String {
-    let commands = descendants(root);
-    let common = common_rows(&commands);
-    let mut text = format!("## Common flags\n\n{HEADER}");
-    text.extend(common.iter().map(String::as_str));
-    for command in commands {
-        let name = command.get_bin_name().unwrap();
-        let level = "#".repeat(name.split(' ').count());
-        text += &format!("\n{level} {name}\n\n{}\n", sentence(command.get_about().unwrap()));
-        let (shared, own): (Vec<_>, Vec<_>) = arguments(command).partition(|flag| common.contains(&row(flag)));
-        if !own.is_empty() {
-            text += &format!("\n{HEADER}");
-            text.extend(own.into_iter().map(row));
+    let rows = frequent_rows(&descendants(root), &[], COMMON_MIN);
+    let mut text = format!("## Common flags\n\n{HEADER}{}", rows.concat());
+    let common = Described { link: "[Common flags](#common-flags)".to_owned(), rows };
+    for command in subcommands(root) {
+        let children = descendants(command);
+        let name = command.get_name();
+        let shared = Described {
+            link: format!("[Flags of `{name}`](#pillion-{name})"),
+            rows: frequent_rows(&children, &common.rows, SHARED_MIN),
+        };
+        text += &section(command, &[&common]);
+        if !shared.rows.is_empty() {
+            text += &format!("\nSeveral of its subcommands have these flags:\n\n{HEADER}{}", shared.rows.concat());
         }
-        if !shared.is_empty() {
-            let names = Vec::from_iter(shared.iter().map(|flag| format!("`--{}`", flag.get_long().unwrap())));
-            text += &format!("\n[Common flags](#common-flags): {}.\n", names.join(", "));
+        text.extend(children.into_iter().map(|child| section(child, &[&shared, &common])));
+    }
+    text
+}
+
+/// A command's section, which only names the flags that are described elsewhere.
+fn section(command: &Command, elsewhere: &[&Described]) -> String {
+    let name = command.get_bin_name().unwrap();
+    let level = "#".repeat(name.split(' ').count());
+    let mut text = format!("\n{level} {name}\n\n{}\n", sentence(command.get_about().unwrap()));
+    let is_own = |row: &String| !elsewhere.iter().any(|described| described.rows.contains(row));
+    let own: String = arguments(command).map(row).filter(is_own).collect();
+    if !own.is_empty() {
+        text += &format!("\n{HEADER}{own}");
+    }
+    for described in elsewhere {
+        let flags = arguments(command).filter(|flag| described.rows.contains(&row(flag)));
+        let names = Vec::from_iter(flags.map(|flag| format!("`--{}`", flag.get_long().unwrap())));
+        if !names.is_empty() {
+            text += &format!("\n{}: {}.\n", described.link, names.join(", "));
         }
     }
     text
 }
 
+fn subcommands(parent: &Command) -> impl Iterator<Item = &Command> {
+    parent.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+}
+
 fn descendants(parent: &Command) -> Vec<&Command> {
-    let visible = parent.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help");
-    visible.flat_map(|command| [vec![command], descendants(command)].concat()).collect()
+    subcommands(parent).flat_map(|command| [vec![command], descendants(command)].concat()).collect()
 }
 
 fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|it| !it.is_hide_set() && !["help", "version"].contains(&it.get_id().as_str()))
 }
 
-/// If a flag has several frequent descriptions, only the most frequent one is common, so that its name is unambiguous.
-fn common_rows(commands: &[&Command]) -> Vec<String> {
+/// The rows that at least `minimum` commands have, apart from those that are `described` already.
+///
+/// If a flag has several frequent descriptions, only the most frequent one counts, so that its name is unambiguous.
+fn frequent_rows(commands: &[&Command], described: &[String], minimum: usize) -> Vec<String> {
     let flags = commands.iter().flat_map(|command| arguments(command));
-    let rows = Vec::from_iter(flags.filter_map(|flag| Some((flag.get_long()?, row(flag)))));
+    let mut rows = Vec::from_iter(flags.filter_map(|flag| Some((flag.get_long()?, row(flag)))));
+    rows.retain(|(_, row)| !described.contains(row));
     let count = |row: &String| rows.iter().filter(|(_, other)| other == row).count();
     let names = BTreeSet::from_iter(rows.iter().map(|(name, _)| name));
     let most_frequent = names.into_iter().filter_map(|name| {
         rows.iter().filter(|(other, _)| other == name).map(|(_, row)| row).max_by_key(|row| count(row))
     });
-    most_frequent.filter(|row| count(row) >= COMMON_MIN).cloned().collect()
+    most_frequent.filter(|row| count(row) >= minimum).cloned().collect()
 }
 
 fn row(argument: &Arg) -> String {
