@@ -101,7 +101,7 @@ static SETTINGS: Table<ConsoleConfig> = Table::new(|| vec![
     Row::new("ui.allow.event.actions", exact_boolean().verbatim(), "true", field!(allows_event_actions),
         "whether the web console may retry, discard and redeliver events, and replay and dismiss dead letters, without ui.allow.writes; unless the console has a login, this applies only on a loopback address that no proxy serves; ui.allow.writes=false turns the default off"),
     Row::new(ConsoleConfig::ALLOW_WRITES, exact_boolean().verbatim(), "false", field!(allow_writes),
-        "whether the web console may produce records, replay dead letters, create, configure and delete topics, reset offsets, pause connectors, and retry or discard events"),
+        "whether the web console may make every change: produce records, create, configure and delete topics, reset offsets and pause connectors, in addition to those of ui.allow.event.actions"),
     Row::new(ConsoleConfig::TRACE_URL, text("an http or https URL with {traceId} in it").verbatim().matching(is_trace_url).or_none(""),
         "", field!(trace_url),
         "the link target for trace ids in the web console, such as http://localhost:16686/trace/{traceId}"),

@@ -76,7 +76,7 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
     Row::new("topic.heartbeat.name", topic_part().optional(), "", field!(topics.heartbeat_name),
         "the whole name of the heartbeat topic"),
     Row::new("skipped.operations", operations(), "t", field!(skipped),
-        "the operations that are not published: inserts, updates, deletes or truncates"),
+        "the operations that are not published: inserts, updates, deletes or truncates; while it is not set, a truncate is published as a delete for each row"),
     Row::new("truncate.event.mode", any_case(&[("auto", false), ("every-partition", true)]), "auto", field!(truncates_every_partition),
         "the form of a truncate that is not skipped: auto publishes deletes if the table's topic is compacted, or has several partitions and still holds a record of every row; every-partition is only for consumers that clear one partition's rows"),
     Row::new("skip.messages.without.change", boolean(), "false", field!(skips_unchanged),
