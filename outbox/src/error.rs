@@ -3,7 +3,8 @@
 /// What can go wrong. After [`Error::TokioPostgres`] or [`Error::Sqlx`] the transaction is aborted: roll it back.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The payload cannot be written as JSON: a map whose keys are no strings, or its own `Serialize` refused.
+    /// The payload cannot be written as JSON. It has NaN, an infinity or a map whose keys are not strings, or its own
+    /// `Serialize` has failed.
     #[error("the payload cannot be serialized as JSON")]
     Json(#[source] serde_json::Error),
     /// The name is not `table` or `schema.table`.

@@ -6,8 +6,8 @@ use opentelemetry::Context;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::Error;
 use crate::trace::tracing_span_context;
+use crate::{Error, finite};
 
 /// A row of the outbox table. Its id is a new UUID of version 7: ids of one writer ascend, which keeps the index compact.
 #[derive(Debug, Clone, PartialEq)]
@@ -62,8 +62,10 @@ impl Event {
     /// With a JSON payload: a [`serde_json::Value`] or anything that is `Serialize`.
     ///
     /// # Errors
-    /// [`Error::Json`] when it has no form in JSON.
+    /// [`Error::Json`] if JSON cannot represent it, as with NaN. The macro `json!` has already turned NaN into null,
+    /// so pass your own type if it may have such a number.
     pub fn json(mut self, payload: &(impl Serialize + ?Sized)) -> Result<Self, Error> {
+        finite::check(payload).map_err(Error::Json)?;
         self.payload = Payload::Json(serde_json::to_value(payload).map_err(Error::Json)?);
         Ok(self)
     }

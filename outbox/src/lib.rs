@@ -31,6 +31,7 @@
 mod attempt;
 mod error;
 mod event;
+mod finite;
 #[cfg(feature = "tokio-postgres")]
 pub mod inbox;
 #[cfg(feature = "tokio-postgres")]

@@ -1,0 +1,113 @@
+//! Refuses a payload with NaN or an infinity, which `serde_json` would turn into null without an error.
+
+use serde::ser::{self, Error as _, Serialize, Serializer};
+use serde_json::Error;
+
+/// Fails at the payload's first number that is not finite.
+pub(crate) fn check(payload: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+    payload.serialize(FiniteNumbers)
+}
+
+/// A serializer that visits each value, and writes nothing.
+struct FiniteNumbers;
+
+/// Implements methods of `Serializer` whose arguments contain no floating-point number.
+macro_rules! accept {
+    ($output:ty = $value:expr; $($method:ident($($argument:ty),*)),* $(,)?) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<$output, Error> {
+            Ok($value)
+        }
+    )*};
+}
+
+impl Serializer for FiniteNumbers {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    accept! {
+        () = ();
+        serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128),
+        serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128),
+        serialize_bool(bool), serialize_char(char), serialize_str(&str), serialize_bytes(&[u8]),
+        serialize_none(), serialize_unit(), serialize_unit_struct(&'static str),
+        serialize_unit_variant(&'static str, u32, &'static str),
+    }
+
+    accept! {
+        Self = Self;
+        serialize_seq(Option<usize>),
+        serialize_tuple(usize),
+        serialize_tuple_struct(&'static str, usize),
+        serialize_tuple_variant(&'static str, u32, &'static str, usize),
+        serialize_map(Option<usize>),
+        serialize_struct(&'static str, usize),
+        serialize_struct_variant(&'static str, u32, &'static str, usize),
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<(), Error> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<(), Error> {
+        if number.is_finite() {
+            return Ok(());
+        }
+        Err(Error::custom(format_args!("JSON cannot represent the number {number}; send null or a string instead")))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        check(value)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Error> {
+        check(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        _: &'static str,
+        value: &T,
+    ) -> Result<(), Error> {
+        check(value)
+    }
+}
+
+/// Implements the traits for compound values, whose methods check each part.
+macro_rules! check_parts {
+    ($($compound:ident { $($method:ident($($name:ty)?)),* })*) => {$(
+        impl ser::$compound for FiniteNumbers {
+            type Ok = ();
+            type Error = Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? part: &T) -> Result<(), Error> {
+                check(part)
+            })*
+
+            fn end(self) -> Result<(), Error> {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+check_parts! {
+    SerializeSeq { serialize_element() }
+    SerializeTuple { serialize_element() }
+    SerializeTupleStruct { serialize_field() }
+    SerializeTupleVariant { serialize_field() }
+    SerializeMap { serialize_key(), serialize_value() }
+    SerializeStruct { serialize_field(&'static str) }
+    SerializeStructVariant { serialize_field(&'static str) }
+}
+
+#[cfg(test)]
+mod tests;
