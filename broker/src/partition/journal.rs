@@ -53,6 +53,8 @@ struct Queue {
     unsynced: usize,
     /// Whether the file could not be created or written. It is not used until [`Journal::maintain`].
     has_failed: bool,
+    /// Whether the file needs another reset to overwrite the frames of the previous generation.
+    has_stale_frames: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -103,7 +105,7 @@ impl Journal {
     }
 
     fn request_checkpoint(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue>) {
-        if queue.phase == Phase::Open && !queue.members.is_empty() {
+        if queue.phase == Phase::Open && (!queue.members.is_empty() || queue.has_stale_frames) {
             queue.phase = Phase::CheckpointDue;
         }
         if queue.has_work() {
@@ -151,6 +153,7 @@ impl Journal {
         let mut queue = self.queue.lock();
         queue.phase = Phase::Open;
         queue.generation += 1;
+        queue.has_stale_frames = file.as_ref().is_some_and(JournalFile::has_stale_frames);
         self.was_reset.notify_all();
         true
     }

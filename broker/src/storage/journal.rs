@@ -3,6 +3,8 @@
 //! It holds copies of bytes that are already written to segments. A start copies them back before any log is opened,
 //! so a log's recovery knows nothing of it. The file has a fixed size and is overwritten, so a sync changes no metadata.
 //!
+//! A frame is overwritten by the end of the next generation, so that the file keeps no copy of an expired record.
+//!
 //! Invariants: the journal is reset or removed only when the segments of all its entries are synced. A segment is not
 //! replaced or truncated while the journal has an entry for it. The directory has at least format 2 while the file exists,
 //! because an earlier release would ignore it and lose acknowledged records.
@@ -21,6 +23,8 @@ use super::data_directory::mark_journaled;
 use super::disk::{Disk, DiskFile};
 use super::names::JOURNAL;
 
+static ZEROES: [u8; 16 * 1024] = [0; 16 * 1024];
+
 /// An open journal. After any error it must not be appended to until it has been reset.
 pub(crate) struct JournalFile {
     file: Arc<dyn DiskFile>,
@@ -28,6 +32,8 @@ pub(crate) struct JournalFile {
     /// Tells this generation's frames from earlier ones. It is random, so that no record's value can imitate a frame.
     generation: u64,
     position: u64,
+    /// The end of the previous generation's frames. No earlier generation has any left.
+    stale_end: u64,
 }
 
 impl JournalFile {
@@ -36,13 +42,12 @@ impl JournalFile {
     /// # Errors
     /// The disk's error. A partial file may remain, which [`remove`] removes.
     pub(crate) fn create(disk: &dyn Disk, root: &Path, capacity: u64) -> io::Result<Self> {
-        static ZEROES: [u8; 16 * 1024] = [0; 16 * 1024];
         mark_journaled(disk, root, true)?;
         let file = disk.open(&root.join(JOURNAL))?;
         for position in (0..capacity).step_by(ZEROES.len()) {
             file.write_at(position, &mut [IoSlice::new(&ZEROES)])?;
         }
-        let mut journal = Self { file, capacity, generation: 0, position: 0 };
+        let mut journal = Self { file, capacity, generation: 0, position: 0, stale_end: 0 };
         journal.reset()?;
         disk.sync_directory(root)?;
         Ok(journal)
@@ -64,11 +69,21 @@ impl JournalFile {
         self.file.sync()
     }
 
-    /// Discards all entries, durably.
+    /// Whether the file may have frames of the previous generation, which the next reset overwrites.
+    pub(crate) fn has_stale_frames(&self) -> bool {
+        self.stale_end > self.position
+    }
+
+    /// Discards all entries, durably, and overwrites what remains of the previous generation.
     ///
     /// # Errors
     /// The disk's error. The entries may or may not be replayed then.
     pub(crate) fn reset(&mut self) -> io::Result<()> {
+        for start in (self.position..self.stale_end).step_by(ZEROES.len()) {
+            let length = (self.stale_end - start).min(ZEROES.len() as u64) as usize;
+            self.file.write_at(start, &mut [IoSlice::new(&ZEROES[..length])])?;
+        }
+        self.stale_end = self.position;
         (self.generation, self.position) = (rand::random(), format::FIRST_FRAME);
         self.file.write_at(0, &mut [IoSlice::new(&format::header(self.generation))])?;
         self.file.sync()

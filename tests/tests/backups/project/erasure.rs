@@ -11,7 +11,8 @@ use crate::scene::{start, until};
 
 const SHORT_RETENTIONS: &str = "outbox.retention.ms = '4s'\nlog.retention.ms = '4s'\nlog.roll.ms = '4s'
     backup.retention.ms = '4s'\nbackup.interval.ms = 1000
-    log.retention.check.interval.ms = 200\nlog.segment.delete.delay.ms = 200";
+    log.retention.check.interval.ms = 200\nlog.segment.delete.delay.ms = 200
+    log.flush.offset.checkpoint.interval.ms = 3000";
 const ADDRESS: &str = "221b Baker Street";
 const JOURNAL: &str = "pillion.journal";
 
@@ -39,6 +40,24 @@ async fn every_copy_of_a_handled_event_expires_although_its_topic_stays_busy() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_journal_of_an_idle_broker_keeps_no_event() -> Result<()> {
+    let project = Project::new(THREE_SLOTS, "log.flush.offset.checkpoint.interval.ms = 2000").await?;
+    let _running = project.run().await?;
+    let journal = project.path("pillion-data").join(JOURNAL);
+    // Later writes are much shorter, so they do not overwrite the event by chance.
+    let event = format!("{INSERT} VALUES ('order', 'k', 'Placed', to_jsonb(repeat('x', 50000) || '{ADDRESS}'))");
+    wait_for("a copy in the journal", || async {
+        if contains(&journal) {
+            return Ok(Some(()));
+        }
+        project.execute(&event).await?;
+        project.until_confirmed().await.map(|()| contains(&journal).then_some(()))
+    })
+    .await?;
+    wait_for("the copy to be overwritten", || async { Ok((!contains(&journal)).then_some(())) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dead_letter_expires_only_after_it_is_dismissed() -> Result<()> {
     let project = Project::new(THREE_SLOTS, &[super::DEAD_LETTERS, SHORT_RETENTIONS].join("\n")).await?;
     let running = start(project.command("run")).await?;
@@ -54,7 +73,7 @@ async fn a_dead_letter_expires_only_after_it_is_dismissed() -> Result<()> {
 }
 
 impl Project {
-    /// The databases and folders that contain the address. The broker's journal does not count.
+    /// The databases and folders that contain the address.
     async fn copies(&self) -> Result<Vec<&'static str>> {
         let mut places =
             Vec::from_iter(["pillion-data", "store"].into_iter().filter(|name| contains(&self.path(name))));
@@ -79,7 +98,7 @@ impl Project {
 /// Whether a file at or below the path contains the address. Files may be deleted meanwhile.
 fn contains(path: &Path) -> bool {
     if let Ok(entries) = fs::read_dir(path) {
-        return entries.flatten().any(|entry| entry.file_name() != JOURNAL && contains(&entry.path()));
+        return entries.flatten().any(|entry| contains(&entry.path()));
     }
     let stored = fs::read(path).unwrap_or_default();
     let bytes = zstd::decode_all(&stored[..]).unwrap_or(stored);
