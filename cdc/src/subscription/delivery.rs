@@ -267,7 +267,7 @@ impl<'a> Delivery<'a> {
         if is_rewritten && !position.diverged {
             let (topic, partition, from) = (&log.topic, log.partition, position.next_offset);
             let message = "the log has lost a delivered record, so it is read again; delivered events are skipped";
-            tracing::warn!(topic, partition, offset, from, "{message}");
+            tracing::info!(topic, partition, offset, from, "{message}");
         }
         Ok(true)
     }

@@ -11,7 +11,6 @@ use pillion_cdc::schedule::inspect_schedule;
 use pillion_cdc::subscription::SubscriptionConfig;
 use pillion_cdc::{PostgresUrl, ReplicaSetTable, TableName, preflight};
 use pillion_console::TraceAdvice;
-use pillion_console::problems::is_for_outbox_events;
 use pillion_console::problems::{DatabaseUsers, Problem, Severity, Subject, commands, of_connectors_letters};
 use serde_json::{Value, json};
 
@@ -92,13 +91,9 @@ impl Arguments {
         }
         // With `--connector`, the slots and tables of the configuration's other parts would look abandoned.
         let hazards = if self.connectors.is_partial() { Vec::new() } else { leftovers(&chosen, &subscriptions).await };
-        let only_captures_tables = !chosen.is_empty() && chosen.iter().all(|it| it.config.capture.is_enabled());
         for config in subscriptions {
             let name = config.name.clone();
-            // Without an outbox, a pattern for events is right to select no topic.
-            let expects_no_topic = only_captures_tables && config.topics.is_empty() && is_for_outbox_events(&config);
-            let mut lines = of_subscription(config, &running, &report).await;
-            lines.retain(|line| !(expects_no_topic && line.check == "topics"));
+            let lines = of_subscription(config, &running, &report).await;
             if !self.json {
                 writeln!(std::io::stdout(), "{}subscription {name}", if examined.is_empty() { "" } else { "\n" })?;
                 lines.iter().for_each(print);

@@ -240,7 +240,8 @@ async fn a_project_that_only_captures_tables_has_no_false_alarm_and_its_advice_w
     let records = pillion.cli("consume pillion.public.prices --read-committed -e").succeed().await?;
     assert!(records.contains("NAN"), "{records}");
     let (_, report, _) = Pillion::new("doctor").current_dir(&folder).output().await?;
-    assert!(report.contains("subscription shop") && !report.contains("no topic matches"), "{report}");
+    let warns_of_topics = report.lines().any(|line| line.contains("no topic") && !line.trim_start().starts_with("ok"));
+    assert!(report.contains("subscription shop") && !warns_of_topics, "{report}");
     wait_for("no problem", || async {
         Ok((pillion.get("/api/overview").await?.body["problems"] == json!([])).then_some(()))
     })

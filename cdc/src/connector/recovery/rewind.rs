@@ -21,7 +21,7 @@ const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(60);
 const _: () = assert!(EXAMINATION_TIMEOUT.as_secs() < super::probe::READ_TIME_MAX.as_secs());
 /// The number of records among which the first lost event is searched.
 const SEARCHED_RECORDS_MAX: usize = 1000;
-const FAILOVER_ADVICE: &str = "A failover has lost its last commits, and the subscriptions wait until a recovery has listed their \
+const FAILOVER_ADVICE: &str = "A failover or a restore has lost commits, and the subscriptions wait until a recovery has listed their \
     events. If the connector has failed, run `pillion recover`, which shows its plan and asks";
 
 #[derive(Debug, PartialEq, Eq)]

@@ -155,11 +155,8 @@ impl Inspection {
                     ));
                 }
                 if partitions.is_empty() && missing_topics.is_empty() {
-                    findings.push((
-                        "topics",
-                        Verdict::Warning,
-                        "no topic matches. If events have been published, check topics.pattern and the ACLs".to_owned(),
-                    ));
+                    // Once events have been published, the problem `topics-unmatched` reports this.
+                    findings.push(("topics", Verdict::Passed, "no topic matches yet".to_owned()));
                 }
                 let missing = |topic| ("topics", Verdict::Warning, format!("{topic} does not exist"));
                 findings.extend(missing_topics.iter().map(missing));
