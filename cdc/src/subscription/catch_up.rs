@@ -85,10 +85,12 @@ impl CatchUp<'_> {
                 && let Some(plan) = self.next_plan().await?
             {
                 Box::pin(self.deliver(&plan)).await?;
+                let truncated = self.truncated_topics(&plan).await?;
                 match self.store.end_catch_up(&plan.names).await? {
                     0 => tracing::info!("a new handler has got the events that were set aside"),
                     events => {
-                        tracing::warn!(events, "a new handler has missed events that their topics no longer have")
+                        tracing::warn!(events, "a new handler has missed events that their topics no longer have");
+                        self.status.update(|it| it.missed_topics.extend(truncated));
                     }
                 }
             }
@@ -125,6 +127,23 @@ impl CatchUp<'_> {
             }
         }
         Ok(ranges)
+    }
+
+    /// The plan's topics that have deleted records, or have been deleted. The table does not record a missing event's topic.
+    async fn truncated_topics(&self, plan: &Plan) -> Result<Vec<String>> {
+        let (admin, is_subscribed) = (self.client.admin(), self.database.config.topic_filter());
+        let mut truncated = Vec::new();
+        for topic in plan.topics.iter().filter(|topic| is_subscribed(topic)) {
+            let is_truncated = match admin.describe_topics(std::slice::from_ref(topic)).await {
+                Err(error) if is_unknown(&error) => true,
+                described => {
+                    described?;
+                    admin.list_offsets(topic, Offset::Earliest).await?.iter().any(|start| start.offset > Some(0))
+                }
+            };
+            truncated.extend(is_truncated.then(|| topic.clone()));
+        }
+        Ok(truncated)
     }
 
     /// Reads the plan's records in the order of their times, and stores them. If events are missing at the end of the logs,

@@ -69,6 +69,8 @@ pub struct SubscriptionSnapshot {
     pub missing_topics: Vec<String>,
     /// The topics whose next records have been deleted.
     pub expired_topics: BTreeSet<String>,
+    /// The topics that had deleted events which were set aside for a new handler, until that loss is recorded.
+    pub missed_topics: BTreeSet<String>,
     /// Whether it has read the records that the topics had when its session began.
     pub has_caught_up: bool,
     /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
@@ -153,6 +155,11 @@ impl SubscriptionStatus {
     /// The event types a few seconds ago.
     pub fn event_types(&self) -> Arc<EventTypes> {
         Arc::clone(&self.snapshot.lock().types)
+    }
+
+    /// Removes a topic from [`SubscriptionSnapshot::missed_topics`].
+    pub fn loss_recorded(&self, topic: &str) {
+        self.snapshot.lock().missed_topics.remove(topic);
     }
 
     /// Whether its last session found no topic to read.

@@ -50,7 +50,7 @@ codes! {
         "The broker discarded records that it may have acknowledged, or could not check a commit after a crash.",
         "Run `pillion outbox audit --repair` for outboxes, and `pillion cdc audit --repair` for captured tables. Check the records of other producers yourself.";
     RECORDS_EXPIRED = "records-expired", Critical, "records expired before it read them",
-        "Retention deleted records that an active group had not read, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if retention deleted only a transaction marker at the group's offset.",
+        "Retention deleted records that an active group had not read, or that a subscription had set aside for a new handler, or their topic was deleted. It is critical for a subscription, or if the group had members. It is a warning if retention deleted only a transaction marker at the group's offset.",
         "Unless the topic was deleted, raise the retention or fix its consumers. `pillion outbox republish --help` shows how to republish an outbox's events, and `pillion cdc snapshot --help` a captured table's rows. Every group then receives them.";
     RECORDS_STRANDED = "records-stranded", Critical, "a node with records cannot join the replica set",
         "The set refused a node with another cluster's data, perhaps because an empty node founded it.",
@@ -130,7 +130,7 @@ codes! {
         "Remove the cause; the subscription retries by itself.";
     SUBSCRIPTION_STALLED = "subscription-stalled", Critical, "not delivering",
         "The subscription has had no connection for 30 s, or its table has been full and unchanged for five minutes.",
-        "Check its database, its workers and the broker.";
+        "Unless the cause names a command, check its database, its workers and the broker.";
     UNDONE_EVENTS_HANDLED = "undone-events-handled", Critical, "it has handled events that their sender has lost",
         "A failover or a restore has undone the sender's transactions after workers had handled their events.",
         "Copy the events from the table that the problem names if you need them later, because dismissing the problem deletes their rows. Reverse the effects of those events in this service, or repeat the lost work in the sender.";
@@ -170,7 +170,7 @@ codes! {
         "PUBLIC, `anon`, `anonymous`, `web_anon` or `authenticated` can use an outbox, or received or scheduled events.",
         "Run the `REVOKE` that `pillion doctor` prints.";
     DEAD_LETTERS_OPEN = "dead-letters-open", Critical, "dead letters are open",
-        "A connector's dead letter is neither replayed nor dismissed. It is critical once it has waited for `ui.stuck.time.ms`.",
+        "A connector's dead letter is neither replayed nor dismissed. It is critical at once with the default `on.error`, and otherwise once it has waited for `ui.stuck.time.ms`.",
         "Run `pillion dead-letter list` to see the causes. Replay the oldest with `pillion dead-letter replay POSITION`, adding `--column COLUMN=VALUE` to correct it, or dismiss it with `pillion dead-letter dismiss POSITION`.";
     DEAD_LETTERS_UNKNOWN = "dead-letters-unknown", Warning, "its dead letters cannot be counted",
         "The dead letters or their states cannot be read.", "Check the connector's ACLs, and run `pillion dead-letter list`.";

@@ -38,7 +38,6 @@ pub use letters::of_connectors_letters;
 pub use losses::of_loss;
 pub(crate) use problem::age;
 pub use problem::{Problem, Severity, Subject};
-pub use subscriptions::is_for_outbox_events;
 
 use self::warm_up::WarmUp;
 use crate::viewer::{Role, Viewer};

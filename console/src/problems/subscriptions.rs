@@ -106,8 +106,7 @@ fn table_full(subject: &Subject, queue: &Queue, seen: &SubscriptionSnapshot, sho
 }
 
 /// Whether a subscription's pattern is one for outbox events, which is right to select no captured table's topic.
-#[must_use]
-pub fn is_for_outbox_events(config: &SubscriptionConfig) -> bool {
+fn is_for_outbox_events(config: &SubscriptionConfig) -> bool {
     config
         .pattern
         .as_ref()
@@ -158,11 +157,15 @@ pub(super) fn share_deletions(watched: &Watched) {
     }
 }
 
-/// Keeps a subscription's gap listed after its reset. The broker cannot see it if the group had long stopped committing.
+/// Records the losses that the broker cannot see: the gap of a subscription whose group had long stopped committing, and
+/// events that expired while they were set aside.
 pub(super) fn record_losses(watched: &Watched) {
     let Some(broker) = watched.broker() else { return };
     for WatchedSubscription { config, status } in watched.subscriptions() {
         let seen = status.snapshot();
+        for topic in seen.missed_topics.iter().filter(|topic| broker.record_expired(topic, &config.group()).is_ok()) {
+            status.loss_recorded(topic);
+        }
         if seen.state == SubscriptionState::Paused && !config.is_implicit {
             // The next check tries again, and the subscription's failure is listed meanwhile.
             let _ = seen.expired_topics.iter().try_for_each(|topic| broker.record_expired(topic, &config.group()));
