@@ -1,7 +1,8 @@
 //! Decides whether an outbox row may create its topic.
 //!
 //! A row names its topic, so a bad deploy can name thousands. They would use up the broker's partitions, and exceed the number
-//! that a subscription reads. By default, such rows become dead letters, and the rows of existing topics continue.
+//! that a subscription reads. Such a row is handled like any other that cannot be published, so by default the connector waits
+//! at it. The stream has its original values, and those create the wrong topic as soon as there is room for it.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use crate::publish::{NoRoom, PublishError};
 const CROWDED_PARTITIONS: usize = 16;
 /// The time for which a refusal also applies to other new topics, so that a flood of bad rows needs few requests.
 const REFUSAL_TIME: Duration = Duration::from_secs(1);
-const FIX: &str = "If rows have named topics by mistake, delete those with `pillion topic delete TOPIC`";
+const FIX: &str = "If rows have named topics by mistake, first correct those rows, and run `pillion topic delete TOPIC` only once the connector has passed them";
 
 pub(super) struct TopicRoom {
     /// The fixed start and end of the names that the router produces.
@@ -53,7 +54,7 @@ impl TopicRoom {
         let Self { prefix, suffix, .. } = self;
         let routed = partitions(prefix, suffix);
         let refusal = self.partitions_max.filter(|limit| routed >= *limit).map(|limit| {
-            format!("the topics named {prefix}*{suffix} have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting")
+            format!("the topics named {prefix}*{suffix} have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting, or create this topic with `pillion topic create`")
         });
         Room { refusal, needs_dead_letter_topic: self.has_dead_letters && partitions("", "") >= CROWDED_PARTITIONS }
     }

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use pillion_test_kit::http;
 
-use super::{INSERT, Project, TEN_SLOTS, printed_command, until, until_problems};
+use super::{INSERT, Project, TEN_SLOTS, printed_command, until, until_healthy, until_problems};
 
 const PATTERN: &str = r"'outbox\.event\..*'";
 
@@ -24,12 +24,64 @@ async fn a_pattern_that_selects_no_topic_is_a_problem_until_it_is_corrected() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_exhaust_the_topics_become_dead_letters_and_later_events_arrive() -> Result<()> {
+async fn later_events_wait_until_the_rows_that_exhaust_the_topics_are_corrected() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "max.routed.partitions = 1").await?;
+    let running = project.run().await?;
+    project.send(1..=1).await?;
+    project.execute(&format!("{INSERT} SELECT n, 'k', 'Placed', to_jsonb(n) FROM generate_series(2, 4) n")).await?;
+    project.send(5..=5).await?;
+    let is_waiting_for =
+        |topic: &'static str| move |list: &str| list.contains(topic) && list.contains("Later events wait");
+    until_problems(&running, is_waiting_for("outbox.event.2 cannot be created")).await?;
+
+    project.execute("UPDATE pillion.outbox SET aggregatetype = 'other' WHERE payload = '2'").await?;
+    until_problems(&running, is_waiting_for("outbox.event.other cannot be created")).await?;
+    assert_eq!(project.until_received(&running, 1).await?, "1\n");
+
+    project.execute("UPDATE pillion.outbox SET aggregatetype = 'order'").await?;
+    project.assert_delivered(&running, 5).await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_warn_of_a_subscription_before_the_first_event() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "").await?;
+    let running = project.run().await?;
+    until_healthy(&running).await?;
+    let (_, report, _) = project.command("doctor").output().await?;
+    let lines = Vec::from_iter(report.lines().filter(|line| line.contains("no topic matches")));
+    assert!(!lines.is_empty() && lines.iter().all(|line| line.trim_start().starts_with("ok")), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_expires_while_it_is_set_aside_is_reported_until_that_is_dismissed() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, "num.partitions = 1").await?;
+    let (running, payments) = (project.run().await?, project.payments().await?);
+    payments.batch_execute("SELECT pillion.received_events_request('{Paid}')").await?;
+    project.send(1..=2).await?;
+    until(&payments, "SELECT coalesce(sum(skipped), 0) = 2 FROM pillion.received_events_types").await?;
+    until(&project.orders().await?, "SELECT count(*) = 2 FROM pillion.received_events").await?;
+    project.stop(running).await?;
+    let running = project.run().await?;
+    project.command("topic records delete outbox.event.order --before 1").succeed().await?;
+
+    payments.batch_execute("SELECT pillion.received_events_request('{Paid,Placed}')").await?;
+    assert_eq!(project.until_received(&running, 2).await?, "2\n");
+    running.log_with("has missed events").await?;
+    let problems = until_problems(&running, |list| list.contains("records-expired")).await?;
+    assert!(problems.contains("payments") && problems.contains("critical"), "{problems}");
+    project.command(&printed_command(&problems, "dismiss")?).succeed().await?;
+    until_problems(&running, |list| !list.contains("records-expired")).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_dead_letters_later_events_pass_the_rows_that_exhaust_the_topics() -> Result<()> {
     for (limit, cause) in [
         ("max.partitions = 40", "exceed max.partitions=40"),
         ("max.routed.partitions = 10", "max.routed.partitions is 10"),
     ] {
-        let project = Project::new(TEN_SLOTS, limit).await?;
+        let project = Project::new(TEN_SLOTS, &[limit, super::DEAD_LETTERS].join("\n")).await?;
         let running = project.run().await?;
         project.send(1..=1).await?;
         project.execute(&format!("{INSERT} SELECT n, 'order', 'Placed', '0' FROM generate_series(1, 60) n")).await?;

@@ -20,7 +20,7 @@ use crate::connector::error::{ConnectorError, Ended, ReadFromTable};
 use crate::connector::row::RowPosition;
 use crate::connector::stream::reader::OpenTransaction;
 use crate::progress::SourceName;
-use crate::publish::{NoRoom, Publisher};
+use crate::publish::Publisher;
 use crate::router::{Poison, PoisonContent};
 use crate::source::ReplicationSession;
 use crate::source::polling::window::Window;
@@ -101,7 +101,7 @@ impl<S: ReplicationSession, P: Publisher> RowHandler<'_, '_, S, P> {
     ) -> Result<Correction, Ended> {
         let id = position.id.as_deref().and_then(|id| str::from_utf8(id).ok());
         let (relation_id, id) = match (remedy, id) {
-            (Remedy::Update(relation_id), Some(id)) if !reason.is::<NoRoom>() => (relation_id, id),
+            (Remedy::Update(relation_id), Some(id)) => (relation_id, id),
             (Remedy::Settings, _) => return Ok(Correction::Pending(reason)),
             _ => return Ok(Correction::Impossible(reason)),
         };
