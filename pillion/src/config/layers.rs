@@ -127,7 +127,7 @@ impl Layers {
         }
     }
 
-    /// The warnings about Kafka's and Debezium's settings, for commands that have no log.
+    /// The warnings about the given settings, for commands that have no log.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let secrets = self.secrets();
         self.warnings.iter().chain(&self.converter_warnings()).map(|warning| secrets.message(warning)).collect()
@@ -320,7 +320,9 @@ impl Layers {
 
     fn add(&mut self, key: &str, value: String, origin: Origin) {
         let reason = match (named::split(key), keys::find(key)) {
-            _ if removed::has_no_effect(key, &value) => return,
+            _ if let Some(advice) = removed::warning(key, &value) => {
+                return self.warnings.push(format!("{key} ({origin}): {advice}"));
+            }
             _ if let Some((name, reason)) = removed::find(key) => {
                 return self.problems.push(format!("{name} ({origin}): {reason}"));
             }

@@ -44,9 +44,12 @@ const REMOVED: [(&str, &str); 8] = [
     ),
 ];
 
-/// Whether this is the line that `pillion init` of release 0.5.0 wrote. It asks for the defaults that always apply.
-pub(super) fn has_no_effect(key: &str, value: &str) -> bool {
-    key == DEFAULTS && matches!(value.trim(), "0.5" | "0.5.0")
+/// The warning for the line that `pillion init` of release 0.5.0 wrote. That line shows that the file has not been upgraded.
+pub(super) fn warning(key: &str, value: &str) -> Option<&'static str> {
+    (key == DEFAULTS && matches!(value.trim(), "0.5" | "0.5.0")).then_some(
+        "this line of release 0.5.0 has no effect, so remove it. Also remove that release's line on.error = \"dead-letter\", \
+         which lets later events overtake one that cannot be published. CHANGELOG.md has all upgrade steps",
+    )
 }
 
 /// The name and the error of a removed key, which may be in a connector's section.
@@ -94,7 +97,11 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_release_0_5_0_is_accepted() {
+    fn the_line_of_release_0_5_0_is_accepted_with_its_upgrade_step() {
         assert_eq!(problems("defaults", "0.5"), ["", "", ""]);
+        let mut layers = Layers::default();
+        layers.add_set("defaults=0.5", &[Part::Process]);
+        let warnings = layers.warnings();
+        assert!(matches!(&warnings[..], [only] if only.contains("on.error = \"dead-letter\"")), "{warnings:?}");
     }
 }
