@@ -1,7 +1,7 @@
 //! Requests to the destination, each with a timeout and an error that names no key.
 
 use std::io::ErrorKind;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -80,12 +80,16 @@ impl Store {
         &self.destination
     }
 
-    /// Creates a history's directory for its owner only. A missing parent of the destination is an error, because it
-    /// usually means that a volume is not mounted.
+    /// Creates a history's directory for its owner only, and closes the existing histories to other users. A missing parent of
+    /// the destination is an error, because it usually means that a volume is not mounted.
     pub(crate) async fn create_directory(&self, history: &str) -> Result<()> {
         let Destination::Directory(root) = self.destination() else { return Ok(()) };
         let mut missing = [root.clone(), root.join(history)].into_iter().filter(|path| !path.is_dir());
-        let create = move || missing.try_for_each(|path| std::fs::DirBuilder::new().mode(0o700).create(path));
+        let root = root.clone();
+        let create = move || {
+            close_histories(&root);
+            missing.try_for_each(|path| std::fs::DirBuilder::new().mode(0o700).create(path))
+        };
         self.request("create", "", async { Ok(spawn_blocking(create).await?) }).await?.map_err(|error| {
             self.failure("create", "", format!("{error}; check backup.url, and that its volume is mounted"))
         })
@@ -248,6 +252,19 @@ impl Store {
         }
         let is_transient = status.is_none_or(|status| matches!(status.as_u16(), 408 | 429 | 500..));
         Err(BackupError::Store { action, location: self.location(key), reason, is_transient })
+    }
+}
+
+/// Takes other users' permissions from each history in `root`, which may also hold directories that are not pillion's.
+fn close_histories(root: &std::path::Path) {
+    let paths = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    for history in paths.filter(|path| path.join("chunks").is_dir() && path.join("manifests").is_dir()) {
+        if let Ok(metadata) = history.metadata()
+            && metadata.mode() & 0o007 != 0
+        {
+            // A network file system may have fixed modes, which must not stop the backups.
+            let _ = std::fs::set_permissions(&history, PermissionsExt::from_mode(metadata.mode() & 0o7770));
+        }
     }
 }
 

@@ -105,6 +105,25 @@ async fn the_local_credential_is_private_and_ends_with_its_process() -> Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_closes_an_open_history_but_no_other_directory() -> Result<()> {
+    let project = Project::hosted("").await?;
+    let _running = project.run_with_history().await?;
+    project.command("backup now").succeed().await?;
+    let mut paths = fs::read_dir(project.path("store"))?.flatten().map(|entry| entry.path());
+    let history = paths.find(|path| path.join("manifests").is_dir()).context("there is no history")?;
+    let foreign = project.path("store/foreign");
+    fs::create_dir(&foreign)?;
+    for directory in [&history, &foreign] {
+        fs::set_permissions(directory, fs::Permissions::from_mode(0o755))?;
+    }
+
+    project.command("backup now").succeed().await?;
+    assert_eq!(history.metadata()?.permissions().mode() & 0o777, 0o750);
+    assert_eq!(foreign.metadata()?.permissions().mode() & 0o777, 0o755);
+    Ok(())
+}
+
 /// Requires that other users have no permission on any file, and that only the credential's file has the password.
 fn assert_private(path: &Path, password: &str) -> Result<()> {
     // Temporary files come and go.
