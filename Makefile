@@ -114,11 +114,11 @@ test-upgrade: ## Start this build on the data directories, databases and replica
 	$(build-debug)
 	$(cargo-debug) test --test recovery -- releases
 
-test-live-upgrade: ## Replace release 0.5.0 or a later one with this build under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from its project, PILLION=program
+test-live-upgrade: ## Follow the upgrade steps from release 0.5.0 under load; BEFORE=its program, ONLY=node|replica-set, PROJECT=1 starts from its project, SKIP=each|STEP, PILLION=program
 	@test -n "$(BEFORE)" || { echo "Name the earlier release's program with BEFORE=program." >&2; exit 2; }
 	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=../upgrade/run.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) --before $(BEFORE) $(if $(ONLY),--only $(ONLY)) \
-		$(if $(filter-out 0 no false,$(PROJECT)),--project)
+		$(if $(filter-out 0 no false,$(PROJECT)),--project) $(if $(SKIP),--skip $(SKIP))
 
 ##@ Longer tests of the broker
 .PHONY: simulate simulate-commits simulate-replicas replica-faults soak fuzz test-portable test-s3

@@ -1,8 +1,10 @@
-"""A service that was written for release 0.2.0, and keeps running while pillion is replaced."""
+"""The services that keep running while pillion is replaced, and their own records of what they have sent and handled."""
 
-import logging
-import runpy
+import random
+import sys
 import threading
+import time
+import uuid
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import closing
@@ -11,17 +13,18 @@ from typing import NamedTuple
 
 import psycopg
 from confluent_kafka import Consumer
-from harness import Failed, Postgres, wait_for
-from postgres import Writer
+from harness import Failed, Program, run, wait_for
 
 TOPICS = ["outbox.event.order", "outbox.event.payment", "outbox.event.timer"]
-SCHEMA = """
-CREATE TABLE handled (position serial, key text, id text, handled_at timestamptz DEFAULT clock_timestamp());
-CREATE TABLE timers (key text, id uuid, due timestamptz);
-GRANT ALL ON handled, handled_position_seq TO worker;
+RECEIVER_TABLES = """
+CREATE TABLE public.handled (position serial, key text, id text, handled_at timestamptz DEFAULT clock_timestamp());
+CREATE TABLE public.fixes ();
+GRANT ALL ON public.handled, public.handled_position_seq, public.fixes TO PUBLIC;
 """
 # Five timers are due each second, for longer than the test runs. Each has a key of its own.
-TIMERS = """
+SENDER_TABLES = """
+CREATE TABLE public.sent (position serial, key text, id uuid);
+CREATE TABLE public.timers (key text, id uuid, due timestamptz);
 INSERT INTO scheduled_events (id, aggregatetype, aggregateid, type, payload, deliver_at)
 SELECT gen_random_uuid(), 'timer', 'timer-' || n, 'Due', '{"number": 1}', now() + n * interval '200 ms'
 FROM generate_series(1, 6000) n;
@@ -36,9 +39,12 @@ UPDATE timers SET due = now() WHERE id IN (TABLE moved);
 WITH cancelled AS (DELETE FROM scheduled_events WHERE deliver_at > now() RETURNING id)
 DELETE FROM timers WHERE id IN (TABLE cancelled);
 """
-# The handler fails for this key until the service accepts it, so its events wait in the subscription's table.
-FAILING_KEY = "writer0-0"
-TYPES = ["Happened", "Due", "Added", "Last"]
+SEND = """
+WITH noted AS (INSERT INTO sent (key, id) VALUES (%(key)s, %(id)s))
+INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (%(id)s, %(topic)s, %(key)s, %(type)s, '{}')
+"""
+WORKER_IS_READY, WORKER_LACKS_SQL = "is waiting for events", "upgrade pillion"
+WRITERS, KEYS_PER_WRITER, PAUSE_SECONDS = 2, 6, 0.2
 
 
 class Event(NamedTuple):
@@ -46,125 +52,231 @@ class Event(NamedTuple):
     id: str
 
 
-class Service:
-    """Two writers, a subscription worker and a Kafka consumer. Neither receiver recovers from an error."""
+def query(
+    url: str, sql: str, parameters: dict[str, object] | None = None
+) -> list[tuple]:
+    """Runs one transaction, and returns the rows of its first statement."""
+    with psycopg.connect(url) as database:
+        cursor = database.execute(sql, parameters)
+        return cursor.fetchall() if cursor.description else []
 
-    def __init__(self, postgres: Postgres, worker_url: str, bootstrap: str) -> None:
-        self.postgres, self.accepts_all = postgres, False
-        self._records: dict[tuple[str, int, int], Event] = {}
-        self._stopping, self._failure = threading.Event(), None
-        postgres.query(SCHEMA + TIMERS)
-        self._writers = [Writer(postgres, f"writer{number}", keys=6, per_second=3) for number in range(2)]
-        self._worker_url, self._generated_worker = worker_url, None
-        self._consumer = self._spawn(self._consume, bootstrap)
-        self._start_released_worker()
-        for writer in self._writers:
-            writer.start()
 
-    def deploy_generated_worker(self, file: Path, wait_for_traffic: Callable[[], None]) -> None:
-        """A rolling deploy. The old worker takes every type, so it is refused once the new one has named its types."""
-        self._is_deploying = True
-        self._generated_worker = self._start_generated_worker(file, TYPES)
-        wait_for("the old worker to be refused", lambda: not self._released_worker.is_alive())
-        wait_for_traffic()
+class Threads:
+    """Background threads whose failure fails the test."""
 
-    def check_late_handler(self, file: Path) -> None:
-        """Sends an event of a new type, and starts its handler once the event is set aside."""
-        kind = f"New{len(self.handled())}"
-        row = f"VALUES ('order', '{kind}', '{kind}')"
-        self.postgres.query(f"INSERT INTO outbox (aggregatetype, aggregateid, type) {row}")
-        is_aside = f"SELECT 1 FROM received_events_skipped WHERE name = '{kind}'"
-        wait_for("the event to be set aside", lambda: self.postgres.query(is_aside))
-        worker = self._start_generated_worker(file, [kind])
-        wait_for("the late handler", lambda: any(event.key == kind for event in self.handled()))
-        worker.stop()
+    def __init__(self) -> None:
+        self.stopping = threading.Event()
+        self._threads: list[threading.Thread] = []
+        self._failure: Exception | None = None
 
-    def consumed(self) -> list[Event]:
-        """The consumer's events, in the order of their first arrival."""
-        self._check()
-        return list(self._records.copy().values())
+    def spawn(self, work: Callable[..., None], *arguments: object) -> None:
+        def guarded() -> None:
+            try:
+                work(*arguments)
+            except (Failed, psycopg.Error) as failure:
+                self._failure = failure
+
+        self._threads.append(threading.Thread(target=guarded, daemon=True))
+        self._threads[-1].start()
+
+    def check(self) -> None:
+        if self._failure:
+            raise Failed(f"a service failed: {self._failure!r}")
+
+    def stop(self) -> None:
+        self.stopping.set()
+        for thread in self._threads:
+            thread.join(60)
+
+
+class Sender:
+    """Writes events of several keys, and rolls one transaction in ten back. It survives only a lost connection."""
+
+    def __init__(self, url: str) -> None:
+        self.url, self.threads = url, Threads()
+        query(url, SENDER_TABLES)
+        for number in range(WRITERS):
+            self.threads.spawn(self._keep_writing, f"writer{number}")
+
+    def send(self, topic: str, key: str, event_type: str) -> None:
+        query(
+            self.url,
+            SEND,
+            {"id": uuid.uuid4(), "topic": topic, "key": key, "type": event_type},
+        )
+
+    def sent(self) -> list[Event]:
+        self.threads.check()
+        return [
+            Event(*row)
+            for row in query(
+                self.url, "SELECT key, id::text FROM sent ORDER BY position"
+            )
+        ]
+
+    def due_times(self) -> dict[str, float]:
+        return dict(query(self.url, "SELECT key, date_part('epoch', due) FROM timers"))
+
+    def finish(self) -> list[Event]:
+        """Stops writing, and returns every event that must arrive."""
+        self.threads.stop()
+        query(self.url, LAST_TIMERS)
+        # An event that is repeated late arrives before these, which are the last in every partition.
+        for topic in ("order", "payment", "timer"):
+            for number in range(8):
+                self.send(topic, f"last-{topic}{number}", "Last")
+        return self.sent() + [
+            Event(*row) for row in query(self.url, "SELECT key, id::text FROM timers")
+        ]
+
+    def _keep_writing(self, name: str) -> None:
+        chance = random.Random(name)
+        while not self.threads.stopping.is_set():
+            try:
+                with psycopg.connect(self.url) as database:
+                    while not self.threads.stopping.wait(PAUSE_SECONDS):
+                        self._write(database, name, chance)
+            except psycopg.OperationalError:
+                time.sleep(PAUSE_SECONDS)
+
+    def _write(
+        self, database: psycopg.Connection, name: str, chance: random.Random
+    ) -> None:
+        for _ in range(chance.randint(1, 4)):
+            key = chance.randrange(KEYS_PER_WRITER)
+            topic = ("order", "payment")[key % 2]
+            database.execute(
+                SEND,
+                {
+                    "id": uuid.uuid4(),
+                    "topic": topic,
+                    "key": f"{name}-{key}",
+                    "type": "Happened",
+                },
+            )
+        if chance.random() < 0.1:
+            database.rollback()
+        else:
+            database.commit()
+
+
+class Receiver:
+    """A service that runs `handlers.py`. Each deployment has a folder with its generated worker."""
+
+    def __init__(
+        self, name: str, types: list[str], folder: Path, environment: dict[str, str]
+    ) -> None:
+        self.name, self.types, self.url = name, types, environment["DATABASE_URL"]
+        self._folder, self._environment = folder, environment
+        self._deployments = 0
+        self.programs: list[Program] = []
+
+    def start(self, pillion: str | None, types: list[str] | None = None) -> Program:
+        """Starts the worker that `pillion` generates, or else a loop that takes every type."""
+        self._deployments += 1
+        folder = self._folder / f"{self.name}{self._deployments}"
+        folder.mkdir()
+        in_folder = ["env", f"--chdir={folder}"]
+        command = [
+            *in_folder,
+            sys.executable,
+            "-B",
+            Path(__file__).with_name("handlers.py"),
+            self.name,
+        ]
+        if pillion:
+            run([*in_folder, pillion, "generate", "worker", "python", "--force"])
+            command += types or self.types
+        self.programs.append(
+            Program(
+                f"the worker of {self.name}", command, folder / "log", self._environment
+            )
+        )
+        return self.programs[-1]
+
+    def deploy(self, pillion: str) -> None:
+        """A rolling deploy, during which the old and the new worker both run."""
+        old = self.programs.pop()
+        new = self.start(pillion)
+
+        def has_logged(text: str) -> bool:
+            return text in Path(new.log).read_text(encoding="utf-8")
+
+        try:
+            wait_for(
+                "the new worker",
+                lambda: has_logged(WORKER_IS_READY) or has_logged(WORKER_LACKS_SQL),
+            )
+            is_loop = old.command[-1] == self.name
+            if is_loop and has_logged(WORKER_IS_READY):
+                self._expect_refusal(old)
+        finally:
+            old.stop()
 
     def handled(self) -> list[Event]:
-        self._check()
-        return [Event(*row) for row in self.postgres.query("SELECT key, id FROM handled ORDER BY position")]
+        for program in self.programs:
+            program.check()
+        return [
+            Event(*row)
+            for row in query(
+                self.url, "SELECT key, id FROM public.handled ORDER BY position"
+            )
+        ]
 
-    def finish_writing(self) -> list[Event]:
-        """Returns every event that must arrive. Timers come from the service's own list, which pillion cannot change."""
-        for writer in self._writers:
-            writer.finish()
-        self.postgres.query(LAST_TIMERS)
-        written = "SELECT aggregateid, id FROM outbox WHERE type <> 'Due' ORDER BY (payload->'number')::int"
-        return [Event(*row) for row in self.postgres.query(f"{written}; SELECT key, id FROM timers")]
+    def handling_times(self) -> dict[str, float]:
+        return dict(
+            query(
+                self.url,
+                "SELECT key, date_part('epoch', handled_at) FROM public.handled",
+            )
+        )
 
     def close(self) -> None:
-        self._stopping.set()
-        self._retiring.set()
-        if self._generated_worker:
-            self._generated_worker.stop()
-        for writer in self._writers:
-            writer.ending.set()
-        for thread in [*self._writers, self._consumer, self._released_worker]:
-            thread.join(30)
+        for program in self.programs:
+            program.kill()
 
-    def _check(self) -> None:
-        if self._failure:
-            raise Failed(f"the service failed: {self._failure!r}")
+    def _expect_refusal(self, loop: Program) -> None:
+        wait_for("the loop for every type to be refused", lambda: not loop.is_alive())
+        if "has named its event types" not in Path(loop.log).read_text(
+            encoding="utf-8"
+        ):
+            loop.check()
 
-    def _spawn(self, receive, address: str) -> threading.Thread:
-        thread = threading.Thread(target=self._guard, args=(receive, address), daemon=True)
-        thread.start()
-        return thread
 
-    def _start_released_worker(self) -> None:
-        self._retiring, self._is_deploying = threading.Event(), False
-        self._released_worker = self._spawn(self._work, self._worker_url)
+class KafkaConsumer:
+    """A member of a group, without a login."""
 
-    def _start_generated_worker(self, file: Path, types: list[str]):
-        # The worker would log each attempt at the failing key.
-        logging.disable(logging.ERROR)
-        worker = runpy.run_path(str(file))["Worker"]
-        handlers = dict.fromkeys(types, lambda database, event: self._handle(database, event["key"], event["id"]))
-        return worker(handlers, url=self._worker_url).start()
+    def __init__(self, bootstrap: str) -> None:
+        self.threads = Threads()
+        self._records: dict[tuple[str, int, int], Event] = {}
+        self.threads.spawn(self._consume, bootstrap)
 
-    def _handle(self, database, key: str, event_id: str) -> None:
-        database.execute("INSERT INTO handled (key, id) VALUES (%s, %s)", [key, event_id])
-        if key == FAILING_KEY and not self.accepts_all:
-            raise LookupError("no such customer")
-
-    def _guard(self, receive, address: str) -> None:
-        try:
-            receive(address)
-        except (Failed, psycopg.Error) as failure:
-            self._failure = failure
-
-    def _work(self, url: str) -> None:
-        """The loop of that release's manual."""
-        with psycopg.connect(url, autocommit=True) as database:
-            database.execute("LISTEN received_events")
-            while not self._retiring.is_set():
-                try:
-                    with database.transaction():
-                        if event := database.execute("SELECT seq, key, id FROM received_events_take()").fetchone():
-                            self._handle(database, *event[1:])
-                except LookupError as error:
-                    database.execute("SELECT received_events_fail(%s, %s)", [event[0], str(error)])
-                except psycopg.errors.RaiseException as error:
-                    if self._is_deploying and "has named its event types" in str(error):
-                        return
-                    raise
-                list(database.notifies(timeout=0 if event else 1, stop_after=1))
+    def handled(self) -> list[Event]:
+        """The events in the order of their first arrival."""
+        self.threads.check()
+        return list(self._records.copy().values())
 
     def _consume(self, bootstrap: str) -> None:
-        settings = {"bootstrap.servers": bootstrap, "group.id": "service", "log_level": 0}
-        settings |= {"isolation.level": "read_committed", "auto.offset.reset": "earliest"}
+        settings = {
+            "bootstrap.servers": bootstrap,
+            "group.id": "service",
+            "log_level": 0,
+        }
+        settings |= {
+            "isolation.level": "read_committed",
+            "auto.offset.reset": "earliest",
+        }
+        settings |= {"topic.metadata.refresh.interval.ms": 2000}
         with closing(Consumer(settings)) as consumer:
             consumer.subscribe(TOPICS)
-            while not self._stopping.is_set():
+            while not self.threads.stopping.is_set():
                 if (record := consumer.poll(0.2)) is None:
                     continue
                 if record.error():
                     raise Failed(str(record.error()))
-                event = Event(record.key().decode(), dict(record.headers())["id"].decode())
+                event = Event(
+                    record.key().decode(), dict(record.headers())["id"].decode()
+                )
                 # After a rebalance, a group reads its uncommitted offsets again.
                 place = (record.topic(), record.partition(), record.offset())
                 if self._records.setdefault(place, event) != event:
