@@ -22,8 +22,9 @@ use crate::progress::SourceName;
 use crate::setup::notes::{
     DatabaseNote, can_use_notes, given_up_prefix, notes_beside, notes_table, recurring_prefix, shared_notes_table,
 };
+use crate::setup::original_xmin::COLUMN as XMIN_COLUMN;
 use crate::setup::schemas::is_managed_schema;
-use crate::setup::{LOCK, sending};
+use crate::setup::{LOCK, original_xmin, sending};
 use crate::source::polling::identity::{identify, streamed_system_id};
 use crate::subscription::{TABLE_COMMENT, TRIGGER, function_names, table_names};
 
@@ -288,7 +289,8 @@ impl Removal {
             "SELECT json_build_object('name', pubname, 'is_owned', pg_has_role(pubowner, 'USAGE'), 'publishes_deletes', pubdelete,
                 'tables', ARRAY(SELECT json_build_object('schema', nspname, 'name', relname,
                     'has_standard_columns', relkind = 'r' AND '{OUTBOX_COLUMNS}' = ARRAY(
-                        SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum),
+                        SELECT attname FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+                          AND attname <> '{XMIN_COLUMN}' ORDER BY attnum),
                     'is_shared', EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid AND prpubid <> p.oid))
                 FROM pg_publication_rel JOIN pg_class c ON c.oid = prrelid JOIN pg_namespace n ON n.oid = relnamespace
                 WHERE prpubid = p.oid AND NOT puballtables ORDER BY c.oid LIMIT 1000))
@@ -366,6 +368,12 @@ impl Removal {
                 self.plan.objects.push(Object::Function(function));
             }
             self.add_table(&outbox).await?;
+            // Another outbox of the schema may still use the function.
+            self.plan.statements.extend(original_xmin::function(&outbox).map(|function| {
+                do_block(&format!(
+                    "BEGIN DROP FUNCTION IF EXISTS {function}; EXCEPTION WHEN dependent_objects_still_exist THEN NULL; END"
+                ))
+            }));
             self.add_rows(&outbox, "outbox rows, from which events could be published again").await?;
         } else {
             self.plan.kept.push(format!("table {outbox}, which belongs to the service"));

@@ -184,7 +184,12 @@ impl Coverage {
 
 /// SQL: whether a row's transaction precedes `horizon`, modulo 2^32.
 pub(crate) fn precedes(horizon: i64) -> String {
-    format!("(xmin::text::int8 - {} + 6442450944) % 4294967296 < 2147483648", horizon.rem_euclid(1 << 32))
+    xid_precedes("xmin", horizon)
+}
+
+/// As [`precedes`], for any SQL expression of type `xid`.
+pub(crate) fn xid_precedes(xid: &str, horizon: i64) -> String {
+    format!("(({xid})::text::int8 - {} + 6442450944) % 4294967296 < 2147483648", horizon.rem_euclid(1 << 32))
 }
 
 /// The position of a slot that can be read from.

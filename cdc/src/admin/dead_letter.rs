@@ -376,8 +376,9 @@ impl<'a> RowWriter<'a> {
         row.retain(|column, value| outbox.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
         let table = outbox.name().quoted();
         let mut types = column_types(self.control.client(), &table).await?;
-        // A poller sees the row again only if this column gets its default.
-        if let Some(column) = &self.config.source_options.polling_transaction_column {
+        // A poller or a recovery sees the row again only if these columns get their defaults.
+        let polled = self.config.source_options.polling_transaction_column.as_deref();
+        for column in polled.into_iter().chain([crate::setup::original_xmin::COLUMN]) {
             row.remove(column);
             types.remove(column);
         }

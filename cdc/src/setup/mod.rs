@@ -9,6 +9,7 @@ pub(crate) mod decisions;
 mod inspection;
 pub(crate) mod migration;
 pub(crate) mod notes;
+pub(crate) mod original_xmin;
 pub(crate) mod outbox;
 pub(crate) mod own_schema;
 pub(crate) mod ownership;

@@ -5,7 +5,9 @@ use pillion_trace_context::causes;
 use super::scheduled::{self, ScheduleError};
 use super::schemas::is_managed_schema;
 use super::step::{Object, Step, apply_on, merge};
-use super::{Setup, constraints, own_schema, ownership, partitions, publication, roles, sending, slot, statements};
+use super::{
+    Setup, constraints, original_xmin, own_schema, ownership, partitions, publication, roles, sending, slot, statements,
+};
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::{Autocreate, ConnectorConfig, SnapshotMode, SourceMode};
 use crate::postgres::quoting::{array, identifier};
@@ -152,7 +154,7 @@ fn table_step(table: &TableName, setup: &Setup) -> Step {
         None => vec![statements::create_table(table)],
         Some(interval) => vec![partitions::create_table(table), partitions::create_ahead(table, interval)],
     };
-    Step::new(Object::Table(table.clone()), sql)
+    Step::new(Object::Table(table.clone()), sql.into_iter().chain(original_xmin::statement(table)))
 }
 
 /// Lets a service send events, and schedule, move and cancel them. ORMs need `SELECT` for `INSERT … RETURNING`.

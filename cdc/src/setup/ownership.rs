@@ -5,7 +5,7 @@
 use super::notes::notes_table;
 use super::schemas::is_managed_schema;
 use super::step::{Object, Step};
-use super::{own_schema, sending};
+use super::{original_xmin, own_schema, sending};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, identifier, literal, text_array};
 use crate::postgres::{Control, ControlError, PostgresUrl, TableName};
@@ -35,7 +35,7 @@ pub(super) fn of_own_schema(config: &ConnectorConfig, owner: Option<&str>) -> St
 /// The step for an outbox. One that a service's migration may have created keeps its owner.
 pub(super) fn of_outbox(table: &TableName, owner: Option<&str>) -> Step {
     match is_managed_schema(&table.schema) {
-        true => of_tables(vec![table.clone()], &[], owner),
+        true => of_tables(vec![table.clone()], original_xmin::function(table).as_slice(), owner),
         false => Step::new(Object::Ownership(Vec::new()), [read_access(std::slice::from_ref(table))]),
     }
 }

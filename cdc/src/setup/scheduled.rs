@@ -95,9 +95,11 @@ pub(crate) async fn destination_among(
 pub(crate) fn is_assigned(config: &ConnectorConfig) -> String {
     format!(
         "a.attidentity <> '' OR a.attgenerated <> '' OR (a.atthasdef AND a.attname IN ({}))
+        OR a.attname = '{}'
         OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum
                    AND starts_with(pg_get_expr(adbin, adrelid), 'nextval('))",
-        time_columns(config)
+        time_columns(config),
+        super::original_xmin::COLUMN
     )
 }
 

@@ -29,8 +29,8 @@ use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{Control, ControlError, Lsn, PostgresUrl, ServerIdentity};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
-use crate::setup::constraints;
 use crate::setup::own_schema::{self, MigrationError};
+use crate::setup::{constraints, original_xmin};
 
 pub(crate) use crate::postgres::walsender::ReplicationEvent;
 
@@ -263,5 +263,6 @@ async fn migrate(control: &Control, config: &ConnectorConfig) -> Result<(), Repl
         MigrationError::Refused(reason) => ReplicationError::Halted(reason),
     })?;
     constraints::update(control, config).await;
+    original_xmin::install(control, config).await;
     Ok(())
 }

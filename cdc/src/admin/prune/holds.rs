@@ -10,7 +10,7 @@ use thiserror::Error;
 use super::earlier_rows::{self, UNKNOWN_COUNT};
 use super::id_set::IdSet;
 use super::{IS_OLD, PruneError, PruneOptions, ROW, ROW_TIME, Rule, in_transaction};
-use crate::admin::coverage::{Coverage, precedes};
+use crate::admin::coverage::{Coverage, precedes, xid_precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open, extent_of, has_topic, removed_before_ms};
 use crate::catalog::{Catalog, Member, OutboxTable, PUBLICATION_CHANGE, rewrites_query};
@@ -24,6 +24,7 @@ use crate::progress::headers::ProgressHeaders;
 use crate::progress::mark::{EarlierRows, Mark};
 use crate::progress::{SourceName, recreated_slot};
 use crate::publish::{KafkaCluster, PublishError};
+use crate::setup::original_xmin;
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
 use crate::source::stored::{Chronology, TransactionIds, widen};
@@ -178,7 +179,11 @@ impl<'a> Holds<'a> {
 
     /// SQL: whether a row was written since the mark. If an earlier row may have been updated, the time decides too.
     async fn follows(&self, mark: &Mark) -> Result<String, PruneError> {
-        let precedes = precedes(mark.since);
+        let precedes = if self.catalog.tables.iter().all(|table| table.attribute(original_xmin::COLUMN).is_some()) {
+            xid_precedes(&original_xmin::expression(), mark.since)
+        } else {
+            precedes(mark.since)
+        };
         let facts = self.read_earlier_rows(&precedes, mark.earlier).await?;
         let baseline = match facts.valid_baseline() {
             Some(baseline) => baseline,

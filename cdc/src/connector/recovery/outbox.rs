@@ -13,8 +13,8 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{
-    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, count_updates, limit_row,
-    mark_withheld, widen,
+    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, count_updates,
+    has_recorded_updates, limit_row, mark_withheld, widen,
 };
 
 const FETCH_ROWS: u32 = 4096;
@@ -194,15 +194,15 @@ impl<'a> Outbox<'a> {
             sort_keys.push(self.sort_keys(table, order));
         }
 
-        let (commit_key, other_order) = self.orders(&bound, has_forked).await?;
+        let ids = self.transaction_ids(&bound).await?;
+        let (commit_key, other_order) = self.orders(&bound, &ids, has_forked).await?;
 
         // Five values precede the columns, and the sizes of the withheld values follow them.
         let width = self.tables.iter().map(|table| table.relation.columns.len()).max().unwrap_or(0) + 6;
-        let ids = TransactionIds::Xmin { next: self.next_xid };
         let has_further_id = self.has_id_among(further_ids);
         let of_table = |(index, table): (usize, &Table)| {
             let time = self.time(index);
-            let follows_bound = self.follows_bound(index, &bound);
+            let follows_bound = self.follows_bound(index, &bound, &ids);
             let condition = format!("{follows_bound} OR {has_further_id}");
             let precedes_bound = format!("(({follows_bound}) IS NOT TRUE)::int");
             let leading = [&*index.to_string(), &milliseconds(&time), "xmin", &other_order[index], &precedes_bound];
@@ -231,9 +231,22 @@ impl<'a> Outbox<'a> {
         Ok(Selected { has_doubtful_order })
     }
 
+    /// The ids of the transactions that inserted the rows, if all tables have recorded them throughout the gap. Otherwise an
+    /// updated row has the id of its last update.
+    async fn transaction_ids(&self, bound: &Bound) -> Result<TransactionIds> {
+        let next = self.next_xid;
+        let Some(since) = bound.xid else { return Ok(TransactionIds::Xmin { next }) };
+        for table in &self.tables {
+            if !has_recorded_updates(self.client, &table.catalog, since, next).await? {
+                return Ok(TransactionIds::Xmin { next });
+            }
+        }
+        Ok(TransactionIds::Original { next })
+    }
+
     /// SQL: whether a row of this table may be unpublished.
-    fn follows_bound(&self, table: usize, bound: &Bound) -> String {
-        let (time, ids) = (self.time(table), TransactionIds::Xmin { next: self.next_xid });
+    fn follows_bound(&self, table: usize, bound: &Bound, ids: &TransactionIds) -> String {
+        let time = self.time(table);
         match (bound.xid, self.chronologies[table].insert_time()) {
             // A server that went back in time gives out the same transaction ids again.
             (Some(xid), Some(column)) if column.has_default() => {
@@ -261,11 +274,14 @@ impl<'a> Outbox<'a> {
     /// may be the true one, and the rows are reported.
     ///
     /// Commit times give the true order, except that a copy has those of the copying, and an update replaces a row's.
-    async fn orders(&self, bound: &Bound, has_forked: bool) -> Result<(&'static str, Vec<String>)> {
+    async fn orders(&self, bound: &Bound, ids: &TransactionIds, has_forked: bool) -> Result<(String, Vec<String>)> {
         let micros = |time: &str| format!("(1000000 * extract(epoch FROM {time}))::int8");
         let for_all = |numbers: String| vec![numbers; self.tables.len()];
         if bound.xid.is_none() || !self.chronologies.iter().all(Chronology::has_commit_times) {
-            return Ok((NO_TIME, for_all(micros(NO_TIME))));
+            return Ok((NO_TIME.to_owned(), for_all(micros(NO_TIME))));
+        }
+        if let TransactionIds::Original { .. } = ids {
+            return Ok((format!("pg_xact_commit_timestamp({})", ids.xid()), for_all(micros(NO_TIME))));
         }
         let count = count_updates(self.client, self.tables.iter().map(|table| &table.catalog)).await?;
         // A standby counts no updates, and a crash resets the counts.
@@ -274,11 +290,12 @@ impl<'a> Outbox<'a> {
             Some(sequence) if self.tables.len() == 1 => format!("({})::int8", chronology.row_number(sequence)),
             _ => micros(&self.time(index)),
         };
-        Ok(match bound.updates_in_gap(count, has_statistics_of_gap) {
+        let (key, other_order) = match bound.updates_in_gap(count, has_statistics_of_gap) {
             Updates::Excluded => (COMMIT_TIME, for_all(micros(NO_TIME))),
             Updates::Unknown => (COMMIT_TIME, self.chronologies.iter().enumerate().map(insertion).collect()),
             Updates::Counted => (NO_TIME, for_all(micros(COMMIT_TIME))),
-        })
+        };
+        Ok((key.to_owned(), other_order))
     }
 
     async fn has_statistics_since(&self, time_ms: i64) -> Result<bool> {

@@ -15,6 +15,7 @@ use crate::postgres::profile::REPUBLISH_TABLE;
 use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Client, Control, ControlError};
 use crate::publish::inspection;
+use crate::setup::original_xmin;
 use crate::source::stored::Chronology;
 use crate::source::{ReplicationError, of_control};
 
@@ -41,11 +42,12 @@ const IS_NEW: &str = "select from pg_class c join pg_type t on t.oid = c.reltype
           else not exists (select from pg_class where oid = $4::oid) end";
 
 /// Whether table `$1` is empty, its size, whether a rewrite of its rows has other effects, and its writable columns.
+/// Pillion's own trigger `$2` and its column `$3` are ignored.
 const CONTENTS: &str = "select pg_relation_size(c.oid) = 0, pg_table_size(c.oid),
         relhasrules or relrowsecurity or exists (select from pg_constraint where confrelid = c.oid)
-            or exists (select from pg_trigger where tgrelid = c.oid and not tgisinternal),
+            or exists (select from pg_trigger where tgrelid = c.oid and not tgisinternal and tgname <> $2),
         (select string_agg(quote_ident(attname), ', ') from pg_attribute
-         where attrelid = c.oid and attnum > 0 and not attisdropped and attgenerated = '')
+         where attrelid = c.oid and attnum > 0 and not attisdropped and attgenerated = '' and attname <> $3)
     from pg_class c where c.oid = $1::oid";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -156,7 +158,10 @@ impl Candidate<'_> {
         let Self { client, config, table, .. } = self;
         let name = table.name().quoted();
         client.batch_execute(&format!("BEGIN; {REPUBLISH_TABLE} LOCK {name} IN EXCLUSIVE MODE")).await?;
-        let Some(contents) = client.query_opt(CONTENTS, &[&table.root().oid.to_string()]).await? else {
+        let oid = table.root().oid.to_string();
+        let Some(contents) =
+            client.query_opt(CONTENTS, &[&oid, &original_xmin::TRIGGER, &original_xmin::COLUMN]).await?
+        else {
             return Ok(Outcome::Unchanged);
         };
         let is_empty: bool = contents.try_get(0)?;

@@ -22,7 +22,7 @@ pub(crate) use oversized::mark_withheld;
 pub(crate) use rows::{Rows, limit_row};
 pub(crate) use table::{Table, TableError, TableReader};
 pub(crate) use transaction_id::{TransactionIds, parse_snapshot, widen};
-pub(crate) use updates::count_updates;
+pub(crate) use updates::{count_updates, has_recorded_updates};
 
 /// The statements that open a transaction to read in: one snapshot for all of it, that of another session if its name
 /// (`pg_export_snapshot`, CREATE_REPLICATION_SLOT) is given, and values printed as the stream's are, whatever the role

@@ -7,6 +7,7 @@
 
 use crate::postgres::ControlError;
 use crate::postgres::quoting::identifier;
+use crate::setup::original_xmin;
 
 /// Ids below are not transactions': rows with one of them are older than all others (`access/transam.h`).
 const FIRST_NORMAL: u32 = 3;
@@ -17,6 +18,11 @@ pub(crate) enum TransactionIds {
     /// By `xmin`, seen from this next transaction id. No index can help: the table is read from end to end.
     Xmin {
         /// `pg_snapshot_xmax` of the snapshot the rows are read in.
+        next: u64,
+    },
+    /// By the `xmin` that a row had before any update, in a table that [records it](original_xmin).
+    Original {
+        /// As for [`TransactionIds::Xmin`].
         next: u64,
     },
     /// By a column of type `xid8` with the default `pg_current_xact_id()`, which may have an index.
@@ -37,11 +43,23 @@ impl TransactionIds {
         column.map_or(TransactionIds::Xmin { next }, |name| TransactionIds::Column { name: name.to_owned(), next })
     }
 
+    /// The lower 32 bits, as SQL of type `xid`. A column of type `xid8` is not consulted.
+    pub(crate) fn xid(&self) -> String {
+        match self {
+            TransactionIds::Original { .. } => format!("({})", original_xmin::expression()),
+            TransactionIds::Xmin { .. } | TransactionIds::Column { .. } => "xmin".to_owned(),
+        }
+    }
+
     /// The id, as SQL of type `int8`; 0 for one older than all others.
     pub(crate) fn value(&self) -> String {
         match self {
-            TransactionIds::Xmin { next } => {
-                format!("CASE WHEN {} THEN greatest({next} - {}, 0) ELSE 0 END", is_normal(), distance(*next))
+            TransactionIds::Xmin { next } | TransactionIds::Original { next } => {
+                let xid = self.xid();
+                let distance = distance(&xid, *next);
+                format!(
+                    "CASE WHEN {xid}::text::int8 >= {FIRST_NORMAL} THEN greatest({next} - {distance}, 0) ELSE 0 END"
+                )
             }
             TransactionIds::Column { name, next } => {
                 format!("least({}::text::int8, {})", identifier(name), TransactionIds::Xmin { next: *next }.value())
@@ -53,7 +71,7 @@ impl TransactionIds {
     pub(crate) fn at_least(&self, bound: u64) -> String {
         match self {
             _ if bound == 0 => "true".to_owned(),
-            TransactionIds::Xmin { .. } => format!("{} >= {bound}", self.value()),
+            TransactionIds::Xmin { .. } | TransactionIds::Original { .. } => format!("{} >= {bound}", self.value()),
             // The first part is implied by the second, and can use the index.
             TransactionIds::Column { name, .. } => {
                 let name = identifier(name);
@@ -83,13 +101,9 @@ pub(crate) fn widen(id: u32, next: u64) -> u64 {
     next.saturating_sub((next as u32).wrapping_sub(id).into())
 }
 
-fn is_normal() -> String {
-    format!("xmin::text::int8 >= {FIRST_NORMAL}")
-}
-
-/// How many transactions `xmin` lies behind `next`, 1 to 2³², as SQL; what [`full`] computes.
-fn distance(next: u64) -> String {
-    format!("((({} - xmin::text::int8 - 1) & 4294967295) + 1)", next & u64::from(u32::MAX))
+/// SQL for the number of transactions by which `xid` precedes `next`, from 1 to 2³². [`full`] computes the same.
+fn distance(xid: &str, next: u64) -> String {
+    format!("((({} - {xid}::text::int8 - 1) & 4294967295) + 1)", next & u64::from(u32::MAX))
 }
 
 /// The id whose lower 32 bits are `xmin`, of a row that is there when the next transaction will be `next`; 0 for one

@@ -24,7 +24,8 @@ BEGIN
             EXECUTE (SELECT format('WITH taken AS (DELETE FROM %s %s RETURNING *)
                     INSERT INTO %2$s (%3$s) OVERRIDING SYSTEM VALUE SELECT %3$s FROM taken',
                     (SELECT 'ONLY' FROM pg_class WHERE oid = outbox AND relkind = 'r'), outbox, string_agg(quote_ident(attname), ', '))
-                FROM pg_attribute WHERE attrelid = outbox AND attnum > 0 AND NOT attisdropped AND attgenerated = '');
+                FROM pg_attribute WHERE attrelid = outbox AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
+                    AND attname <> 'pillion_original_xmin');
         END LOOP;
     EXCEPTION WHEN OTHERS OR query_canceled THEN
         -- A rollback does not remove a slot.

@@ -25,6 +25,7 @@ mod subscriptions;
 mod timers;
 mod undone;
 mod unpublished;
+mod updates;
 mod week;
 
 use std::fs;

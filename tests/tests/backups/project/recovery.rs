@@ -8,6 +8,9 @@ use pillion_test_kit::wait_for;
 use super::{Project, THREE_SLOTS, until_healthy, until_problems};
 use crate::scene::{EVENTS, lines, until};
 
+/// Makes the outbox like a service's own table, or that of an earlier release.
+const DROP_TRIGGER: &str = "DROP TRIGGER IF EXISTS pillion_keep_original_xmin ON pillion.outbox";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn times_that_the_service_sets_do_not_reorder_a_recovery() -> Result<()> {
     let two_tables = "[connector.orders]\ntable.include.list = 'pillion.outbox,pillion.second'\nschedule.outbox.table = 'pillion.outbox'";
@@ -26,11 +29,12 @@ async fn times_that_the_service_sets_do_not_reorder_a_recovery() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commit_timestamps_order_a_recovery_unless_rows_were_updated() -> Result<()> {
+async fn without_the_trigger_commit_timestamps_order_a_recovery_unless_rows_were_updated() -> Result<()> {
     for is_updated in [false, true] {
         let project = Project::new("track_commit_timestamp=on", "").await?;
         project.stop(project.run_with_history().await?).await?;
         project.drop_slots().await?;
+        project.execute(DROP_TRIGGER).await?;
         // An ORM inserts the event before it locks the order, so the later insert may commit first.
         let slow = project.orders().await?;
         slow.batch_execute(&format!("BEGIN; {} VALUES ('order', 'k', 'Placed', '5')", super::INSERT)).await?;
@@ -67,6 +71,7 @@ async fn an_update_from_before_the_gap_does_not_cost_the_order_of_commits() -> R
     .await?;
     project.stop(running).await?;
     project.drop_slots().await?;
+    project.execute(DROP_TRIGGER).await?;
 
     let (first, second) = (sent.get() + 1, sent.get() + 2);
     let slow = project.orders().await?;
@@ -80,9 +85,11 @@ async fn an_update_from_before_the_gap_does_not_cost_the_order_of_commits() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_update_that_a_promoted_server_has_not_counted_is_reported_if_it_changes_the_order() -> Result<()> {
+async fn an_update_that_no_trigger_has_recorded_is_reported_by_a_promoted_server_if_it_changes_the_order() -> Result<()>
+{
     let mut project = Project::new("track_commit_timestamp=on", "").await?;
     project.stop(project.run_with_history().await?).await?;
+    project.execute(DROP_TRIGGER).await?;
     project.send(4..=5).await?;
     project.execute("UPDATE pillion.outbox SET type = type WHERE payload = '4'").await?;
     project.replace_server(project.copy_server().await?);
@@ -232,20 +239,4 @@ pub(super) async fn move_by_dump(project: &mut Project) -> Result<()> {
         project.restore_dump(database).await?;
     }
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_overlap_of_one_key_is_recovered_in_order_and_reported_by_a_promoted_server() -> Result<()> {
-    let mut project = Project::new("track_commit_timestamp=on", "").await?;
-    project.stop(project.run_with_history().await?).await?;
-    let slow = project.orders().await?;
-    slow.batch_execute(&format!("BEGIN; {} VALUES ('order', 'k', 'Placed', '5')", super::INSERT)).await?;
-    project.send(4..=4).await?;
-    slow.batch_execute("COMMIT").await?;
-    project.replace_server(project.copy_server().await?);
-
-    // The rows look exactly as if the later commit had been an update.
-    let running = project.run().await?;
-    project.assert_delivered(&running, 5).await?;
-    until_problems(&running, |list| list.contains("1 of the rows may be out of order")).await.map(drop)
 }

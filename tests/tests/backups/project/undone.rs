@@ -24,7 +24,7 @@ impl Project {
     }
 
     /// Waits until the connector of orders has stored a horizon that follows the events so far.
-    async fn until_anchored(&self, running: &Running) -> Result<()> {
+    pub(super) async fn until_anchored(&self, running: &Running) -> Result<()> {
         let next: i64 = self.orders().await?.query_one("SELECT pg_current_xact_id()::text::int8", &[]).await?.get(0);
         let is_later = |text: &str| text.split([',', '}']).next().and_then(|xid| xid.parse().ok()) > Some(next);
         wait_for("a horizon", || async {

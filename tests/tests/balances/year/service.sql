@@ -7,14 +7,6 @@ BEGIN
 END $$;
 CREATE TRIGGER note_release AFTER INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION note_release();
 
--- A timer's release takes no lock on its key, so it can overlap a deposit and commit in the other order. After a failover or a
--- crash, a recovery cannot tell such a pair from an updated row and reports it, as backups/project/recovery.rs tests. The year allows no report at all,
--- so its timers have a key of their own.
-ALTER FUNCTION schedule(uuid, text, interval) RENAME TO schedule_with_key;
-CREATE FUNCTION schedule(timer uuid, account text, delay interval) RETURNS void LANGUAGE sql AS $$
-    SELECT schedule_with_key(timer, 'timers', delay);
-$$;
-
 -- A subscription keeps one checkpoint per hour, from which it reads a restored topic again. Here an hour takes a second.
 CREATE FUNCTION shorten_hour() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
