@@ -5,6 +5,7 @@
 
 mod admission;
 pub(crate) mod control;
+pub(crate) mod copy_mark;
 pub(crate) mod empty;
 mod note;
 mod ownership;
@@ -34,6 +35,7 @@ use ownership::Databases;
 use restored::{ON_HOLD, Restored};
 use runner::Runner;
 pub(crate) use slots::Slots;
+pub(crate) use takeover::existing_histories;
 
 /// Enough for the reader and the writes to a directory.
 const BLOCKING_THREADS_MAX: usize = 6;

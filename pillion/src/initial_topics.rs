@@ -45,7 +45,8 @@ pub(crate) fn create_as_leader(broker: &RunningBroker, topics: Vec<NewTopic>) ->
     })))
 }
 
-async fn request(Cluster { bootstrap_servers, security }: Cluster, topics: Vec<NewTopic>) -> Result<()> {
+/// Creates the missing topics in a running broker.
+pub(crate) async fn request(Cluster { bootstrap_servers, security }: Cluster, topics: Vec<NewTopic>) -> Result<()> {
     let client = Client::connect(ClientConfig { bootstrap_servers, security, ..ClientConfig::default() }).await?;
     let outcomes = client.admin().create_topics(topics, TIMEOUT).await;
     client.shutdown().await;

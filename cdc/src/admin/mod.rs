@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod capacity;
+pub mod copy;
 pub mod coverage;
 pub mod dead_letter;
 pub mod destinations;

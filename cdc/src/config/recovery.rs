@@ -14,6 +14,8 @@ pub struct RecoveryOptions {
     /// The time of `pillion recover --undone-since`, in milliseconds since 1970. The connector's events since then count as
     /// undone, unless the outbox has their rows.
     pub undone_since_ms: Option<i64>,
+    /// Whether the recovery starts a deployment from a dump. It then publishes every row, and stores no report of a gap.
+    pub starts_from_dump: bool,
     /// Whether `adopt.slot` was given, but is held back until a recovery has refused.
     pub(crate) defers_adoption: bool,
 }
@@ -34,6 +36,7 @@ impl Default for RecoveryOptions {
             is_automatic: false,
             skips_undone: false,
             undone_since_ms: None,
+            starts_from_dump: false,
             defers_adoption: false,
         })
     }

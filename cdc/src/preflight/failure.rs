@@ -125,7 +125,7 @@ pub enum CheckFailure {
     },
     /// The slot is for something else.
     #[error(
-        "replication slot {name} is {found}, not a pgoutput slot of database {database}. Set slot.name to another name"
+        "replication slot {name} is {found}, not a pgoutput slot of database {database}. Set slot.name to another name. If this database was restored from another deployment's dump, stop pillion and run `pillion setup --from-dump`, which shows how"
     )]
     OtherSlot {
         /// Its name.

@@ -15,6 +15,7 @@ use super::schema::{
     self, ADDED_FUNCTIONS, COMMENT, FUNCTIONS, INSTALLED_REVISION, REVISION, SEQUENCE, TABLES, TRIGGER, TYPE_TABLES,
     UNDONE_TABLE,
 };
+use crate::admin::copy::database_id;
 use crate::postgres::profile::{Profile, SUBSCRIPTION, SUBSCRIPTION_BULK};
 use crate::postgres::quoting::literal;
 use crate::postgres::server::IS_READ_ONLY;
@@ -178,6 +179,11 @@ impl<'a> Database<'a> {
             true => Err(read_only(self.config)),
             false => Ok(()),
         }
+    }
+
+    /// The identity of the database, which a dump does not keep.
+    pub(super) async fn id(&self) -> Result<String> {
+        bounded(&SUBSCRIPTION, database_id(&self.control)).await
     }
 
     /// A list of literals with the unqualified names that have these suffixes.

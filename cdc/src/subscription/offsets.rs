@@ -15,7 +15,7 @@ use super::session::committed;
 use super::staging::{self, CONTENT, Staging, TABLE};
 use super::store::{self, Store};
 use super::topics::{self, Topics};
-use super::{history, repeats, schema};
+use super::{history, origin, repeats, schema};
 
 /// A subscription's place in its topics.
 #[derive(Debug, Default)]
@@ -61,6 +61,8 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     );
     let is_running = database.value(&recent).await?;
     let mut offsets = Offsets { missing_topics: topics.missing(), is_running, ..Offsets::default() };
+    let deleted = topics.deleted(&positions);
+    let are_all_found = origin::are_all_found(&positions, &logs, &deleted);
     for log in logs {
         let position = positions.get(&(log.topic.clone(), log.partition)).map(|it| it.updated(&log));
         offsets
@@ -82,7 +84,10 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
             database.value(&format!("SELECT to_json(error) FROM {}", database.name("_owner"))).await?;
         offsets.problems.extend(pause.map(|reason| format!("its last run failed: {reason}")));
     }
-    offsets.problems.extend(topics::deletion(&topics.deleted(&positions), &config.name));
+    offsets.problems.extend(topics::deletion(&deleted, &config.name));
+    if !are_all_found && let Some(problem) = origin::problem(&database, &admin).await? {
+        offsets.problems = vec![problem];
+    }
     Ok(offsets)
 }
 

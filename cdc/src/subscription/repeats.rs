@@ -15,7 +15,7 @@ use super::store;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest default retention under which stored ids may have expired.
-const FORMER_ID_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(super) const FORMER_ID_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The time for which all delivered events are remembered. It is below the retention after the ids were lost.
 pub(super) async fn remembered_for(config: &SubscriptionConfig) -> Duration {

@@ -18,12 +18,12 @@ use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
 use super::position::{Log, Position};
-use super::repeats;
 use super::room::Room;
 use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{self, Positions, Store};
 use super::topics::{self, Topics};
+use super::{origin, repeats};
 use crate::undone::UndoneError;
 
 /// The interval of the checks for new topics and for a changed token, and of the group's commits.
@@ -77,16 +77,14 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
         return Err(SubscriptionError::Changed);
     }
     let (missing, deleted) = (topics.missing(), topics.deleted(&positions));
-    if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing {
-        for topic in missing.iter().filter(|topic| !deleted.contains(topic)) {
-            tracing::info!(topic, "the subscription is waiting for a topic that does not exist");
-        }
-    }
+    show_missing_topics(status, &missing, &deleted);
     let logs = topics.logs(&admin).await?;
     status.set_selects_no_topic(logs.is_empty());
     repeats::check_tables(database, &client, &logs).await?;
     let findings = &read_findings(database, &client, &logs).await?;
+    let are_all_found = origin::are_all_found(&positions, &logs, &deleted);
     let stored = register(config, &client, &mut store, positions, logs).await?;
+    origin::claim(database, &admin, are_all_found).await?;
     for (log, _) in stored.iter().filter(|(log, position)| !position.is_of_other_topic(log)) {
         status.deletions.note_position(log);
     }
@@ -119,6 +117,14 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
         let _ = tokio::time::timeout(RECOVERY_TIME, session.client.commit_offsets(&group, offsets)).await;
     }
     Err(error)
+}
+
+fn show_missing_topics(status: &SubscriptionStatus, missing: &[String], deleted: &[String]) {
+    if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.to_vec())) != missing {
+        for topic in missing.iter().filter(|topic| !deleted.contains(topic)) {
+            tracing::info!(topic, "the subscription is waiting for a topic that does not exist");
+        }
+    }
 }
 
 /// Reads the findings of recoveries and restores, and applies the new ones.

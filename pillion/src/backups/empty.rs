@@ -16,6 +16,7 @@ use pillion_console::Watched;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::copy_mark::CopyMark;
 use super::restored::Restored;
 use super::takeover::{Takeover, existing_histories};
 use crate::config::{Configuration, Connector};
@@ -49,7 +50,7 @@ pub(crate) fn reason(directory: &Path) -> Option<String> {
     crate::config::read_text(&directory.join(MARK)).ok().filter(|text| !text.is_empty())
 }
 
-pub(super) fn unmark(directory: &Path) -> std::io::Result<()> {
+pub(crate) fn unmark(directory: &Path) -> std::io::Result<()> {
     if directory.join(MARK).exists() { std::fs::remove_file(directory.join(MARK)) } else { Ok(()) }
 }
 
@@ -124,6 +125,7 @@ impl Guard {
     pub(crate) async fn admit(configuration: &mut Configuration, watched: &Watched) -> Result<Option<Self>> {
         let (Some(broker), None) = (&configuration.broker, &configuration.arbiter) else { return Ok(None) };
         let (directory, mut connectors) = (&broker.data_directory.clone(), configuration.connectors.clone());
+        CopyMark::require_finished(directory)?;
         connectors.retain(|it| uses_slot(&it.config) && !it.config.adopt_slot && it.config.slot_start_lsn.is_none());
         let restores = configuration.backup.restores_if_empty && configuration.backup.destination.is_some();
         let is_pending = || {

@@ -43,7 +43,7 @@ pub(super) struct Takeover<'a> {
 }
 
 /// A directory that the first backup would create has none. One without a parent is not mounted.
-pub(super) async fn existing_histories(store: &Store) -> Result<Vec<History>> {
+pub(crate) async fn existing_histories(store: &Store) -> Result<Vec<History>> {
     match (histories(store).await, store.destination()) {
         (Err(BackupError::Missing { .. }), Destination::Directory(path))
             if path.parent().is_some_and(|it| it.is_dir()) =>

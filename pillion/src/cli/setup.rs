@@ -2,8 +2,12 @@
 
 mod capacity;
 mod database;
+mod dump_checks;
+mod dump_safety;
+mod from_dump;
 
 use std::io::{IsTerminal, Write};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
@@ -14,7 +18,7 @@ use pillion_console::problems::DatabaseUsers;
 use serde_json::{Value, json};
 
 use self::database::{Database, OWNER_ROLE, UNSET_HOST};
-use super::flags::ConfigurationFlags;
+use super::flags::{BrokerFlags, ConfigurationFlags};
 use super::process::{self, Kind};
 use super::setup_target::{AcceptFlag, Part, script};
 use super::text::escaped;
@@ -27,6 +31,7 @@ Examples:
   pillion setup --apply                   tables, publications and slots
   pillion setup orders --only migration   SQL for a migration; needs no database
   pillion setup --role relay --apply      as an administrator, for a single login
+  pillion setup --from-dump               staging, from restored dumps of production
 
 Run it with the same variables as pillion: each service's own login in its database's URL, and the
 replication login in PILLION_POSTGRES_REPLICATION_URL. It keeps what exists, so run it again after
@@ -50,6 +55,16 @@ pub(super) struct Arguments {
     /// Run the statements and print a summary
     #[arg(long)]
     apply: bool,
+    /// Start this deployment from the restored dumps of another one. It replaces the data directory's topics with the
+    /// outboxes' events, after showing its plan
+    #[arg(long, conflicts_with_all = ["names", "only", "apply", "json"])]
+    from_dump: bool,
+    /// With --from-dump, do not ask
+    #[arg(short, long, requires = "from_dump")]
+    yes: bool,
+    /// With --from-dump, the directory for the broker's data [default: ./pillion-data]
+    #[arg(long, value_name = "DIR", requires = "from_dump")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     accept: AcceptFlag,
     /// Print JSON
@@ -62,20 +77,33 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let (all, may_copy_slots) = self.databases()?;
+        if self.from_dump {
+            let broker = BrokerFlags { data_dir: self.data_dir.clone(), ..BrokerFlags::default() };
+            let parts = Parts { broker: true, connector: true };
+            let configuration = self.configuration.read(parts, |layers| {
+                broker.add_to(layers);
+                layers.close_by_default();
+            })?;
+            let databases = self.chosen(&all)?;
+            return process::run(Kind::Tool, from_dump::run(&databases, configuration, self.setup(), self.yes));
+        }
         process::run(Kind::Tool, self.set_up(&all, may_copy_slots))
+    }
+
+    fn setup(&self) -> Setup {
+        Setup {
+            role: self.role.clone(),
+            owner: self.owner.clone(),
+            worker_role: Some(self.worker_role.clone()),
+            partitions: None,
+            accepted: self.accept.risks(),
+        }
     }
 
     async fn set_up(&self, all: &[Database], may_copy_slots: bool) -> Result<()> {
         let chosen = self.chosen(all)?;
         let databases = Vec::from_iter(&chosen);
-        let (role, owner) = (self.role.clone(), self.owner.clone());
-        let setup = Setup {
-            role,
-            owner,
-            worker_role: Some(self.worker_role.clone()),
-            partitions: None,
-            accepted: self.accept.risks(),
-        };
+        let setup = self.setup();
         let (mut stdout, mut documents) = (std::io::stdout(), vec![Value::Null; databases.len()]);
         if self.apply {
             capacity::warn_of_shortages(&databases, all, may_copy_slots, self.role.as_deref()).await;

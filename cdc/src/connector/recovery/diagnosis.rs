@@ -79,7 +79,7 @@ impl Diagnosis {
         let stored = find_progress(attempt, &outbox, &server).await?;
         let progress = stored.as_ref().map(|it| &it.progress);
         let mut diagnosis = None;
-        if !polling::recovery::can_resume(connector, &server, progress).await? {
+        if connector.recovery.starts_from_dump || !polling::recovery::can_resume(connector, &server, progress).await? {
             let cause = match progress.filter(|it| it.system_id != server.system_id) {
                 Some(other) => {
                     Cause::Replaced { was: other.system_id.clone(), is: server.system_id.clone() }.to_string()

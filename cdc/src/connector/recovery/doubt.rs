@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 pub enum Doubt {
     /// The broker is empty, or the connector has never published to it.
     #[error(
-        "this cluster has no progress of the connector, so every row that its topics lack counts as unpublished (for a first start, run `pillion setup --apply`, or `pillion outbox init --apply` without a project; after a lost volume, prefer `pillion restore`)"
+        "this cluster has no progress of the connector, so every row that its topics lack counts as unpublished (if the database was restored from another deployment's dump, stop pillion and run `pillion setup --from-dump`; for a new database, run `pillion setup --apply`, or `pillion outbox init --apply` without a project; after a lost volume, prefer `pillion restore`)"
     )]
     NoProgress,
     /// The progress is a poller's or an earlier release's.

@@ -176,7 +176,9 @@ impl<'a> Attempt<'a> {
         require_consent(&diagnosis, accepted, &lineage)?;
 
         let (cause, from_transaction) = (&diagnosis.cause, diagnosis.assessment.bound.xid);
-        tracing::warn!(cause, from_transaction, "recovering from the outbox table");
+        if !connector.recovery.starts_from_dump {
+            tracing::warn!(cause, from_transaction, "recovering from the outbox table");
+        }
         status.progress().connected(connector.postgres.location());
         let name = self.name(&diagnosis.server.system_id);
         let progress = diagnosis.stored.as_ref().map(|it| it.progress.clone());
@@ -256,7 +258,7 @@ impl<'a> Attempt<'a> {
             table.catalog.members.len() == 1 && anchor.current.witnesses.contains_key(&table.name().to_string())
         };
         let have_rejoined = diagnosis.assessment.has_changed_publication && outbox.tables.iter().all(was_streamed);
-        let cautions = open.cautions();
+        let cautions = if connector.recovery.starts_from_dump { Vec::new() } else { open.cautions() };
         status.progress().recovering(Recovering {
             anchor,
             report: (!cautions.is_empty()).then(|| format!("because {cause}, and {}", cautions.join("; "))),

@@ -47,3 +47,6 @@ IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{table}'::regclass AND
     ALTER TABLE {table} ADD predates_history boolean DEFAULT true;
     ALTER TABLE {table} ALTER predates_history DROP DEFAULT;
 END IF;
+
+-- The cluster to whose topics the positions refer, and the database in which they were stored. They reveal a restored dump.
+ALTER TABLE {table_owner} ADD IF NOT EXISTS cluster_id text, ADD IF NOT EXISTS database_id text;

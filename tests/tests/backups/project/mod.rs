@@ -21,6 +21,7 @@ mod removal;
 mod retention;
 mod setup;
 mod slot_copies;
+mod staging;
 mod subscriptions;
 mod timers;
 mod undone;
