@@ -126,7 +126,7 @@ class Scene:
         recipe = block("properties").replace("localhost:5432", f"127.0.0.1:{self.postgres.port}")
         files["products"] = recipe.replace("username=copier", "username=postgres").replace("-copy", f"-{name}")
         for table in TABLES[1:]:
-            files[table] = files["products"].replace("pillion.public.", "shop.public.").replace("products", table)
+            files[table] = files["products"].replace("copy.public.", "shop.public.").replace("products", table)
             files[table] += "truncate.enabled=true\n"
         for file, text in files.items():
             (self.folder / f"{file}.properties").write_text(text)
