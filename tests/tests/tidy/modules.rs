@@ -184,6 +184,7 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/admin/",
         modules: &[
+            "copy",
             "destinations",
             "capacity",
             "skipped_rows",
