@@ -10,15 +10,7 @@ from typing import Any
 
 from handlers import BILLING_TYPES
 from harness import Failed, Postgres, Program, free_ports, run, wait_for
-from service import (
-    RECEIVER_TABLES,
-    TOPICS,
-    Event,
-    KafkaConsumer,
-    Receiver,
-    Sender,
-    query,
-)
+from service import RECEIVER_TABLES, TOPICS, Event, KafkaConsumer, Receiver, Sender, query
 
 TEST_SETTINGS = {
     "PILLION_BACKUP_INTERVAL_MS": "5000",
@@ -28,10 +20,7 @@ TEST_SETTINGS = {
     "PILLION_LOG_MIN_FREE_BYTES": "0",
 }
 # A busy machine must not cause elections.
-MEMBER_SETTINGS = {
-    "PILLION_CLUSTER_SESSION_TIMEOUT_MS": "10000",
-    "PILLION_REPLICA_LAG_TIME_MAX_MS": "10000",
-}
+MEMBER_SETTINGS = {"PILLION_CLUSTER_SESSION_TIMEOUT_MS": "10000", "PILLION_REPLICA_LAG_TIME_MAX_MS": "10000"}
 SERVICES = ["orders", "billing"]
 OWN_FILE = f"""\
 postgres.url = "${{env:DATABASE_URL}}"
@@ -50,18 +39,13 @@ class Node:
     def __init__(self, program: str, folder: Path, ports: list[int]) -> None:
         self.program, self.folder, self.file = program, folder, folder / "pillion.toml"
         self.address, self.console, self.peer = (f"127.0.0.1:{port}" for port in ports)
-        self.variables = TEST_SETTINGS | {
-            "PILLION_LISTENERS": self.address,
-            "PILLION_UI_LISTEN": self.console,
-        }
+        self.variables = TEST_SETTINGS | {"PILLION_LISTENERS": self.address, "PILLION_UI_LISTEN": self.console}
         self.process: Program | None = None
         folder.mkdir()
 
     def start(self) -> None:
         log = self.folder / f"run{len(list(self.folder.glob('run*.log')))}.log"
-        self.process = Program(
-            self.folder.name, self._command_line("run"), log, self.variables
-        )
+        self.process = Program(self.folder.name, self._command_line("run"), log, self.variables)
 
     def stop(self) -> None:
         if self.process.is_alive() and (code := self.process.stop()):
@@ -72,56 +56,32 @@ class Node:
 
     def output(self, line: str) -> str:
         """Everything that a command prints, whether or not it succeeds."""
-        command = [
-            "env",
-            *(f"{name}={value}" for name, value in self.variables.items()),
-            *self._command_line(line),
-        ]
-        done = subprocess.run(
-            command, capture_output=True, text=True, timeout=120, check=False
-        )
+        command = ["env", *(f"{name}={value}" for name, value in self.variables.items()), *self._command_line(line)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
         return done.stdout + done.stderr
 
     def get(self, path: str) -> bytes | None:
         """The console's response, if its status is 200."""
         try:
-            with urllib.request.urlopen(
-                f"http://{self.console}{path}", timeout=10
-            ) as response:
+            with urllib.request.urlopen(f"http://{self.console}{path}", timeout=10) as response:
                 return response.read()
         except OSError:
             return None
 
     def wait_until_ready_or_ended(self) -> None:
         def is_settled() -> bool:
-            return (
-                not self.process.is_alive()
-                or self.get("/readyz?part=broker") is not None
-            )
+            return not self.process.is_alive() or self.get("/readyz?part=broker") is not None
 
         wait_for(f"{self.folder.name} to be ready", is_settled)
 
     def _command_line(self, line: str) -> list[str]:
-        return [
-            "env",
-            f"--chdir={self.folder}",
-            self.program,
-            *line.split(),
-            "--config=pillion.toml",
-        ]
+        return ["env", f"--chdir={self.folder}", self.program, *line.split(), "--config=pillion.toml"]
 
 
 class Deployment:
     """With a project, `orders` sends to `billing`, which replies. Otherwise, one database sends to itself."""
 
-    def __init__(
-        self,
-        before: str,
-        size: int,
-        is_project: bool,
-        folder: Path,
-        processes: ExitStack,
-    ) -> None:
+    def __init__(self, before: str, size: int, is_project: bool, folder: Path, processes: ExitStack) -> None:
         self.folder, self.is_project, self._processes = folder, is_project, processes
         self.postgres = Postgres(folder, [COMMIT_TIMES_OFF])
         processes.callback(self.postgres.stop)
@@ -129,10 +89,7 @@ class Deployment:
         self.backup_folder = folder / "backups"
         self.backup_folder.mkdir()
         ports = free_ports(3 * size)
-        self.nodes = [
-            Node(before, folder / f"node{number + 1}", ports[number::size])
-            for number in range(size)
-        ]
+        self.nodes = [Node(before, folder / f"node{number + 1}", ports[number::size]) for number in range(size)]
         self.consumer: KafkaConsumer | None = None
         variables = self._set_up_project() if is_project else self._set_up_own_file()
         self._start_nodes(variables | {"BACKUP_URL": str(self.backup_folder)})
@@ -143,19 +100,11 @@ class Deployment:
 
     def service_urls(self, role: str | None = None) -> dict[str, str]:
         """The project's variables with the login of `role`, or else with each service's own."""
-        return {
-            f"{name.upper()}_DATABASE_URL": self.url(role or name, name)
-            for name in SERVICES
-        }
+        return {f"{name.upper()}_DATABASE_URL": self.url(role or name, name) for name in SERVICES}
 
     def run_own_setup(self, node: Node) -> None:
-        for line in (
-            "outbox init --scheduled",
-            "subscription init billing --worker-role=worker",
-        ):
-            node.command(
-                f"{line} --role=relay --apply", {"DATABASE_URL": self.postgres.url}
-            )
+        for line in ("outbox init --scheduled", "subscription init billing --worker-role=worker"):
+            node.command(f"{line} --role=relay --apply", {"DATABASE_URL": self.postgres.url})
 
     def add_kafka_consumer(self) -> None:
         self.consumer = KafkaConsumer(",".join(node.address for node in self.nodes))
@@ -171,12 +120,7 @@ class Deployment:
 
     def leader(self) -> Node:
         def leads(node: Node) -> bool:
-            return (
-                json.loads(node.get("/api/replica-set") or "{}")
-                .get("replicaSet", {})
-                .get("role")
-                == "leader"
-            )
+            return json.loads(node.get("/api/replica-set") or "{}").get("replicaSet", {}).get("role") == "leader"
 
         if len(self.nodes) == 1:
             return self.nodes[0]
@@ -186,14 +130,7 @@ class Deployment:
         return json.loads(self.nodes[0].command("backup list --json"))
 
     def open_letters(self) -> list[dict[str, Any]]:
-        return list(
-            map(
-                json.loads,
-                self.leader()
-                .command("dead-letter list --state=open --json")
-                .splitlines(),
-            )
-        )
+        return list(map(json.loads, self.leader().command("dead-letter list --state=open --json").splitlines()))
 
     def wait_for_writes(self) -> None:
         count = len(self.sender.sent())
@@ -201,27 +138,19 @@ class Deployment:
 
     def wait_for_traffic(self) -> None:
         """Waits until each receiver has handled events, and `billing` timers, that did not exist at the call."""
-        earlier = {
-            row[0] for row in query(self.sender.url, "SELECT id::text FROM outbox")
-        }
+        earlier = {row[0] for row in query(self.sender.url, "SELECT id::text FROM outbox")}
 
         def has_new(events: list[Event], prefix: str) -> bool:
-            return (
-                sum(
-                    event.key.startswith(prefix) and event.id not in earlier
-                    for event in events
-                )
-                >= 10
-            )
+            return sum(event.key.startswith(prefix) and event.id not in earlier for event in events) >= 10
 
         def have_all_new() -> bool:
             self.sender.threads.check()
             for node in self.nodes:
                 node.process.check()
             receivers = filter(None, [*self.receivers, self.consumer])
-            return all(
-                has_new(one.handled(), "writer") for one in receivers
-            ) and has_new(self.billing.handled(), "timer")
+            return all(has_new(one.handled(), "writer") for one in receivers) and has_new(
+                self.billing.handled(), "timer"
+            )
 
         wait_for("new events", have_all_new, pause=0.5)
 
@@ -234,8 +163,7 @@ class Deployment:
                 f"CREATE ROLE {name} LOGIN; CREATE DATABASE {name} OWNER {name}; REVOKE CONNECT ON DATABASE {name} FROM PUBLIC"
             )
         node.command(
-            "setup --role=relay --apply",
-            self.service_urls("postgres") | {"BACKUP_URL": str(self.backup_folder)},
+            "setup --role=relay --apply", self.service_urls("postgres") | {"BACKUP_URL": str(self.backup_folder)}
         )
         return self.service_urls("relay")
 
@@ -252,19 +180,12 @@ class Deployment:
     def _start_nodes(self, variables: dict[str, str]) -> None:
         if len(self.nodes) > 1:
             self.postgres.query("CREATE DATABASE pillion_cluster OWNER relay")
-            variables = (
-                variables
-                | MEMBER_SETTINGS
-                | {"PILLION_CLUSTER": self.url("relay", "pillion_cluster")}
-            )
+            variables = variables | MEMBER_SETTINGS | {"PILLION_CLUSTER": self.url("relay", "pillion_cluster")}
         for number, node in enumerate(self.nodes, 1):
             node.file.write_text(self.nodes[0].file.read_text())
             node.variables |= variables
             if len(self.nodes) > 1:
-                node.variables |= {
-                    "PILLION_NODE_ID": str(number),
-                    "PILLION_CLUSTER_LISTENER": node.peer,
-                }
+                node.variables |= {"PILLION_NODE_ID": str(number), "PILLION_CLUSTER_LISTENER": node.peer}
             node.start()
             self._processes.callback(lambda node=node: node.process.kill())
         for node in self.nodes:
@@ -273,29 +194,16 @@ class Deployment:
 
     def _start_services(self, before: str) -> None:
         if self.is_project:
-            billing = {
-                "DATABASE_URL": self.url("billing", "billing"),
-                "SENDS_REPLIES": "yes",
-            }
+            billing = {"DATABASE_URL": self.url("billing", "billing"), "SENDS_REPLIES": "yes"}
             self.receivers = [
                 Receiver("billing", BILLING_TYPES, self.folder, billing),
-                Receiver(
-                    "orders",
-                    ["Billed"],
-                    self.folder,
-                    {"DATABASE_URL": self.url("orders", "orders")},
-                ),
+                Receiver("orders", ["Billed"], self.folder, {"DATABASE_URL": self.url("orders", "orders")}),
             ]
             for receiver in self.receivers:
                 query(receiver.url, RECEIVER_TABLES)
-            sender_url = (
-                self.url("orders", "orders") + "?options=-csearch_path%3Dpublic,pillion"
-            )
+            sender_url = self.url("orders", "orders") + "?options=-csearch_path%3Dpublic,pillion"
         else:
-            billing = {
-                "DATABASE_URL": self.url("worker", "postgres"),
-                "EVENTS_SCHEMA": "public",
-            }
+            billing = {"DATABASE_URL": self.url("worker", "postgres"), "EVENTS_SCHEMA": "public"}
             self.receivers = [Receiver("billing", BILLING_TYPES, self.folder, billing)]
             self.postgres.query(RECEIVER_TABLES)
             sender_url = self.postgres.url
@@ -305,9 +213,4 @@ class Deployment:
             receiver.start(before if self.is_project else None)
         self.sender = Sender(sender_url)
         self._processes.callback(self.sender.threads.stop)
-        wait_for(
-            "the first events",
-            lambda: any(
-                event.key.startswith("timer") for event in self.billing.handled()
-            ),
-        )
+        wait_for("the first events", lambda: any(event.key.startswith("timer") for event in self.billing.handled()))

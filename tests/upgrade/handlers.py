@@ -16,9 +16,7 @@ BILLING_TYPES = ["Happened", "Due", "Added", "Last"]
 
 
 def record(database, key, event_id):
-    database.execute(
-        "INSERT INTO public.handled (key, id) VALUES (%s, %s)", [key, event_id]
-    )
+    database.execute("INSERT INTO public.handled (key, id) VALUES (%s, %s)", [key, event_id])
     if key == FAILING_KEY and not database.execute("SELECT FROM public.fixes").rowcount:
         raise LookupError("no such customer")
 
@@ -43,9 +41,7 @@ def serve_every_type():
     """The loop of a service without a generated worker. It survives nothing but a lost connection."""
     while True:
         try:
-            with psycopg.connect(
-                os.environ["DATABASE_URL"], autocommit=True
-            ) as database:
+            with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as database:
                 database.execute("LISTEN received_events")
                 while True:
                     has_taken = take_one(database)
@@ -58,9 +54,7 @@ def serve_every_type():
 def take_one(database):
     try:
         with database.transaction():
-            if event := database.execute(
-                "SELECT seq, key, id FROM received_events_take()"
-            ).fetchone():
+            if event := database.execute("SELECT seq, key, id FROM received_events_take()").fetchone():
                 record(database, *event[1:])
     except LookupError as error:
         database.execute("SELECT received_events_fail(%s, %s)", [event[0], str(error)])

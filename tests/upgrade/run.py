@@ -83,16 +83,8 @@ class Upgrade:
 
     def check_settings(self) -> None:
         earlier, current = self.settings, self._settings()
-        kept = [
-            key
-            for key in earlier.keys() & current.keys()
-            if not key.endswith(CHANGED_SETTINGS)
-        ]
-        if changed := {
-            key: (earlier[key], current[key])
-            for key in kept
-            if current[key] != earlier[key]
-        }:
+        kept = [key for key in earlier.keys() & current.keys() if not key.endswith(CHANGED_SETTINGS)]
+        if changed := {key: (earlier[key], current[key]) for key in kept if current[key] != earlier[key]}:
             raise Failed(f"the upgrade has changed these settings: {changed}")
         print(f"  {len(kept)} settings keep their values", flush=True)
 
@@ -115,29 +107,18 @@ class Upgrade:
         """The events that the earlier release has set aside reach their first handler."""
         billing = self.deployment.billing
         billing.start(self.pillion, ["Late"])
-        wait_for(
-            "the late handler",
-            lambda: any(event.key == "late" for event in billing.handled()),
-        )
+        wait_for("the late handler", lambda: any(event.key == "late" for event in billing.handled()))
 
     def check_letter(self) -> None:
         letters = self.deployment.open_letters()
-        if len(letters) != 1 or any(
-            letters[0].get(field) != value for field, value in self.letters[0].items()
-        ):
+        if len(letters) != 1 or any(letters[0].get(field) != value for field, value in self.letters[0].items()):
             raise Failed(f"the open letters are {letters} instead of {self.letters}")
-        self.deployment.leader().command(
-            "dead-letter replay --all --column=aggregatetype=order"
-        )
+        self.deployment.leader().command("dead-letter replay --all --column=aggregatetype=order")
         if letters := self.deployment.open_letters():
             raise Failed(f"the replay has left {letters}")
         # The server counts the open letters periodically.
         wait_for(
-            "the problem to end",
-            lambda: (
-                "dead-letters-open" not in self.deployment.leader().output("status")
-            ),
-            pause=1,
+            "the problem to end", lambda: "dead-letters-open" not in self.deployment.leader().output("status"), pause=1
         )
 
     def check_events(self) -> None:
@@ -147,75 +128,40 @@ class Upgrade:
         deployment.leader().command(f"subscription retry billing --key={FAILING_KEY}")
         expected = deployment.sender.finish()
         replies = [event for event in expected if event.key.startswith("writer")]
-        receivers = {
-            one.name: (one, replies if one.name == "orders" else expected)
-            for one in deployment.receivers
-        }
+        receivers = {one.name: (one, replies if one.name == "orders" else expected) for one in deployment.receivers}
         if deployment.consumer:
             receivers["the Kafka consumer"] = (deployment.consumer, expected)
         for name, (receiver, events) in receivers.items():
             wait_for(
-                f"{name} to have every event",
-                lambda one=receiver, events=events: set(events) <= set(one.handled()),
+                f"{name} to have every event", lambda one=receiver, events=events: set(events) <= set(one.handled())
             )
             compare(name, receiver.handled(), events)
         compare("the topics", read_topics(deployment.leader()), expected)
-        due_times, handling_times = (
-            deployment.sender.due_times(),
-            deployment.billing.handling_times(),
-        )
-        if early := [
-            key for key, due in due_times.items() if handling_times[key] < due
-        ]:
+        due_times, handling_times = (deployment.sender.due_times(), deployment.billing.handling_times())
+        if early := [key for key, due in due_times.items() if handling_times[key] < due]:
             raise Failed(f"timers fired early: {early}")
-        deployment.leader().command(
-            "outbox audit --since=all" + " --connector=orders" * deployment.is_project
-        )
-        print(
-            f"  {len(expected)} events, including {len(due_times)} timers, took effect once and in order",
-            flush=True,
-        )
+        deployment.leader().command("outbox audit --since=all" + " --connector=orders" * deployment.is_project)
+        print(f"  {len(expected)} events, including {len(due_times)} timers, took effect once and in order", flush=True)
 
     def check_backups(self) -> None:
         deployment, now_ms = self.deployment, time.time() * 1000
         deployment.sender.send("order", "after", "Last")
-        wait_for(
-            "a periodic backup",
-            lambda: any(one["timeMs"] > now_ms for one in deployment.backups()),
-            pause=1,
-        )
+        wait_for("a periodic backup", lambda: any(one["timeMs"] > now_ms for one in deployment.backups()), pause=1)
         if len({backup["history"] for backup in deployment.backups()}) != 1:
             raise Failed(f"the upgrade began another history: {deployment.backups()}")
-        if exposed := [
-            path
-            for path in deployment.backup_folder.glob("*/")
-            if path.stat().st_mode & 0o007
-        ]:
+        if exposed := [path for path in deployment.backup_folder.glob("*/") if path.stat().st_mode & 0o007]:
             raise Failed(f"other users can read {exposed}")
         node, rehearsal = deployment.leader(), deployment.folder / "rehearsal"
         node.command("backup verify --all")
         rehearsal.mkdir()
         node.command(f"restore --backup={self.backup} --data-dir={rehearsal}/data")
         with pillion_broker(self.pillion, rehearsal, {"ui.listen": "none"}) as broker:
-            read = [
-                self.pillion,
-                "consume",
-                f"--bootstrap={broker.address}",
-                "--exit-at-end",
-                "--json",
-            ]
+            read = [self.pillion, "consume", f"--bootstrap={broker.address}", "--exit-at-end", "--json"]
             restored = to_events("".join(run([*read, topic]) for topic in TOPICS))
         if missing := set(self.backed_up) - set(restored):
             raise Failed(f"the backup from before the upgrade lacks {missing}")
-        compare(
-            "the backup",
-            restored,
-            [event for event in read_topics(node) if event in restored],
-        )
-        print(
-            f"  backups continue, and one from before the upgrade restores {len(restored)} events",
-            flush=True,
-        )
+        compare("the backup", restored, [event for event in read_topics(node) if event in restored])
+        print(f"  backups continue, and one from before the upgrade restores {len(restored)} events", flush=True)
 
     def check_problems(self) -> None:
         """No problem is critical, and in a project no step is reported as skipped."""
@@ -223,24 +169,16 @@ class Upgrade:
         for node in self.deployment.nodes:
             if "\nfailed " in (text := node.output("doctor")):
                 raise Failed(f"doctor has failed on {node.folder.name}:\n{text}")
-            reports = [
-                *json.loads(node.command("doctor --json")),
-                json.loads(node.command("status --json")),
-            ]
+            reports = [*json.loads(node.command("doctor --json")), json.loads(node.command("status --json"))]
             problems = [problem for one in reports for problem in one["problemDetails"]]
-            if (
-                any(problem["severity"] == "critical" for problem in problems)
-                or node.get("/problemz") is None
-            ):
+            if any(problem["severity"] == "critical" for problem in problems) or node.get("/problemz") is None:
                 raise Failed(f"{node.folder.name} has a critical problem: {problems}")
             codes |= {problem["code"] for problem in problems}
         print(f"  the warnings are {sorted(codes)}", flush=True)
 
         def reports_no_step() -> bool:
             text = report(self.deployment.leader())
-            return not any(
-                step.message in text for step in ON_EACH_MACHINE + AFTERWARDS
-            )
+            return not any(step.message in text for step in ON_EACH_MACHINE + AFTERWARDS)
 
         if self.deployment.is_project:
             wait_for("doctor to report no skipped step", reports_no_step, pause=2)
@@ -250,36 +188,23 @@ class Upgrade:
         deployment = self.deployment
         deployment.wait_for_traffic()
         deployment.sender.send("order line", "bad", "Added")
-        table = (
-            "pillion.received_events" if deployment.is_project else "received_events"
-        )
+        table = "pillion.received_events" if deployment.is_project else "received_events"
         if deployment.is_project:
             deployment.sender.send("order", "late", "Late")
-            wait_for(
-                "an event to be set aside",
-                lambda: query(deployment.billing.url, f"TABLE {table}_aside"),
-            )
+            wait_for("an event to be set aside", lambda: query(deployment.billing.url, f"TABLE {table}_aside"))
         waiting = f"SELECT 1 FROM {table} WHERE key = '{FAILING_KEY}' HAVING count(*) > 1 AND max(attempts) > 0"
         wait_for("waiting events", lambda: query(deployment.billing.url, waiting))
         self.letters = wait_for("the dead letter", deployment.open_letters)
         self.backed_up = deployment.billing.handled()
-        self.backup = json.loads(deployment.leader().command("backup now --json"))[
-            "number"
-        ]
+        self.backup = json.loads(deployment.leader().command("backup now --json"))["number"]
         self.settings = self._settings()
 
     def _settings(self) -> dict[str, Any]:
-        return {
-            one["key"]: one["value"]
-            for one in json.loads(self.deployment.nodes[0].command("config --json"))
-        }
+        return {one["key"]: one["value"] for one in json.loads(self.deployment.nodes[0].command("config --json"))}
 
     def _wait_for_message(self, text: str) -> None:
         def find() -> str | None:
-            logs = [
-                Path(program.log).read_text(encoding="utf-8")
-                for program in self.deployment.billing.programs
-            ]
+            logs = [Path(program.log).read_text(encoding="utf-8") for program in self.deployment.billing.programs]
             lines = "\n".join([report(self.deployment.leader()), *logs]).splitlines()
             return next((line.strip() for line in lines if text in line), None)
 
@@ -287,19 +212,12 @@ class Upgrade:
 
 
 def read_topics(node: Node) -> list[Event]:
-    return to_events(
-        "".join(
-            node.command(f"consume {topic} --exit-at-end --json") for topic in TOPICS
-        )
-    )
+    return to_events("".join(node.command(f"consume {topic} --exit-at-end --json") for topic in TOPICS))
 
 
 def to_events(lines: str) -> list[Event]:
     def to_event(record: dict[str, Any]) -> Event:
-        return Event(
-            record["key"],
-            next(one["value"] for one in record["headers"] if one["key"] == "id"),
-        )
+        return Event(record["key"], next(one["value"] for one in record["headers"] if one["key"] == "id"))
 
     return [to_event(json.loads(line)) for line in lines.splitlines()]
 
@@ -308,29 +226,18 @@ def shows_aborted_record(address: str) -> bool:
     topic = f"aborted-{time.time_ns()}"
     producer = Producer({"bootstrap.servers": address, "transactional.id": topic})
     producer.init_transactions(60)
-    for value, end in (
-        ("aborted", producer.abort_transaction),
-        ("committed", producer.commit_transaction),
-    ):
+    for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
         producer.begin_transaction()
         producer.produce(topic, value, partition=0)
         producer.flush(60)
         end(60)
-    settings = {
-        "bootstrap.servers": address,
-        "group.id": topic,
-        "enable.auto.commit": False,
-    }
-    with closing(
-        Consumer(settings | {"isolation.level": "read_uncommitted"})
-    ) as consumer:
+    settings = {"bootstrap.servers": address, "group.id": topic, "enable.auto.commit": False}
+    with closing(Consumer(settings | {"isolation.level": "read_uncommitted"})) as consumer:
         consumer.assign([TopicPartition(topic, 0, 0)])
         return {b"aborted": True, b"committed": False}[consumer.poll(60).value()]
 
 
-def run_case(
-    before: str, pillion: str, size: int, is_project: bool, skipped: Step | None = None
-) -> None:
+def run_case(before: str, pillion: str, size: int, is_project: bool, skipped: Step | None = None) -> None:
     with scratch_folder() as folder, ExitStack() as processes:
         deployment = Deployment(before, size, is_project, folder, processes)
         # A project on one node has no Kafka clients, so that it gets the default logins.
@@ -359,33 +266,17 @@ def main() -> None:
     steps = {step.name: step for step in ON_EACH_MACHINE + AFTERWARDS}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=os.path.abspath, help="the program")
-    parser.add_argument(
-        "--before",
-        type=os.path.abspath,
-        required=True,
-        help="the program of release 0.5.0",
-    )
+    parser.add_argument("--before", type=os.path.abspath, required=True, help="the program of release 0.5.0")
     parser.add_argument("--only", choices=sizes)
+    parser.add_argument("--project", action="store_true", help="start from that release's project")
     parser.add_argument(
-        "--project", action="store_true", help="start from that release's project"
-    )
-    parser.add_argument(
-        "--skip",
-        nargs="+",
-        choices=[*steps, "each"],
-        help="skip these steps on one node, one at a time",
+        "--skip", nargs="+", choices=[*steps, "each"], help="skip these steps on one node, one at a time"
     )
     options = parser.parse_args()
     if options.skip:
         for name in steps if "each" in options.skip else options.skip:
             print(f"without the step {name}:", flush=True)
-            run_case(
-                options.before,
-                options.pillion,
-                1,
-                steps[name] is not SINGLE_LOGIN_SETUP,
-                steps[name],
-            )
+            run_case(options.before, options.pillion, 1, steps[name] is not SINGLE_LOGIN_SETUP, steps[name])
     else:
         for name in [options.only] if options.only else sizes:
             print(f"{name}:", flush=True)

@@ -52,9 +52,7 @@ class Event(NamedTuple):
     id: str
 
 
-def query(
-    url: str, sql: str, parameters: dict[str, object] | None = None
-) -> list[tuple]:
+def query(url: str, sql: str, parameters: dict[str, object] | None = None) -> list[tuple]:
     """Runs one transaction, and returns the rows of its first statement."""
     with psycopg.connect(url) as database:
         cursor = database.execute(sql, parameters)
@@ -99,20 +97,11 @@ class Sender:
             self.threads.spawn(self._keep_writing, f"writer{number}")
 
     def send(self, topic: str, key: str, event_type: str) -> None:
-        query(
-            self.url,
-            SEND,
-            {"id": uuid.uuid4(), "topic": topic, "key": key, "type": event_type},
-        )
+        query(self.url, SEND, {"id": uuid.uuid4(), "topic": topic, "key": key, "type": event_type})
 
     def sent(self) -> list[Event]:
         self.threads.check()
-        return [
-            Event(*row)
-            for row in query(
-                self.url, "SELECT key, id::text FROM sent ORDER BY position"
-            )
-        ]
+        return [Event(*row) for row in query(self.url, "SELECT key, id::text FROM sent ORDER BY position")]
 
     def due_times(self) -> dict[str, float]:
         return dict(query(self.url, "SELECT key, date_part('epoch', due) FROM timers"))
@@ -125,9 +114,7 @@ class Sender:
         for topic in ("order", "payment", "timer"):
             for number in range(8):
                 self.send(topic, f"last-{topic}{number}", "Last")
-        return self.sent() + [
-            Event(*row) for row in query(self.url, "SELECT key, id::text FROM timers")
-        ]
+        return self.sent() + [Event(*row) for row in query(self.url, "SELECT key, id::text FROM timers")]
 
     def _keep_writing(self, name: str) -> None:
         chance = random.Random(name)
@@ -139,21 +126,11 @@ class Sender:
             except psycopg.OperationalError:
                 time.sleep(PAUSE_SECONDS)
 
-    def _write(
-        self, database: psycopg.Connection, name: str, chance: random.Random
-    ) -> None:
+    def _write(self, database: psycopg.Connection, name: str, chance: random.Random) -> None:
         for _ in range(chance.randint(1, 4)):
             key = chance.randrange(KEYS_PER_WRITER)
             topic = ("order", "payment")[key % 2]
-            database.execute(
-                SEND,
-                {
-                    "id": uuid.uuid4(),
-                    "topic": topic,
-                    "key": f"{name}-{key}",
-                    "type": "Happened",
-                },
-            )
+            database.execute(SEND, {"id": uuid.uuid4(), "topic": topic, "key": f"{name}-{key}", "type": "Happened"})
         if chance.random() < 0.1:
             database.rollback()
         else:
@@ -163,9 +140,7 @@ class Sender:
 class Receiver:
     """A service that runs `handlers.py`. Each deployment has a folder with its generated worker."""
 
-    def __init__(
-        self, name: str, types: list[str], folder: Path, environment: dict[str, str]
-    ) -> None:
+    def __init__(self, name: str, types: list[str], folder: Path, environment: dict[str, str]) -> None:
         self.name, self.types, self.url = name, types, environment["DATABASE_URL"]
         self._folder, self._environment = folder, environment
         self._deployments = 0
@@ -177,21 +152,11 @@ class Receiver:
         folder = self._folder / f"{self.name}{self._deployments}"
         folder.mkdir()
         in_folder = ["env", f"--chdir={folder}"]
-        command = [
-            *in_folder,
-            sys.executable,
-            "-B",
-            Path(__file__).with_name("handlers.py"),
-            self.name,
-        ]
+        command = [*in_folder, sys.executable, "-B", Path(__file__).with_name("handlers.py"), self.name]
         if pillion:
             run([*in_folder, pillion, "generate", "worker", "python", "--force"])
             command += types or self.types
-        self.programs.append(
-            Program(
-                f"the worker of {self.name}", command, folder / "log", self._environment
-            )
-        )
+        self.programs.append(Program(f"the worker of {self.name}", command, folder / "log", self._environment))
         return self.programs[-1]
 
     def deploy(self, pillion: str) -> None:
@@ -203,10 +168,7 @@ class Receiver:
             return text in Path(new.log).read_text(encoding="utf-8")
 
         try:
-            wait_for(
-                "the new worker",
-                lambda: has_logged(WORKER_IS_READY) or has_logged(WORKER_LACKS_SQL),
-            )
+            wait_for("the new worker", lambda: has_logged(WORKER_IS_READY) or has_logged(WORKER_LACKS_SQL))
             is_loop = old.command[-1] == self.name
             if is_loop and has_logged(WORKER_IS_READY):
                 self._expect_refusal(old)
@@ -216,20 +178,10 @@ class Receiver:
     def handled(self) -> list[Event]:
         for program in self.programs:
             program.check()
-        return [
-            Event(*row)
-            for row in query(
-                self.url, "SELECT key, id FROM public.handled ORDER BY position"
-            )
-        ]
+        return [Event(*row) for row in query(self.url, "SELECT key, id FROM public.handled ORDER BY position")]
 
     def handling_times(self) -> dict[str, float]:
-        return dict(
-            query(
-                self.url,
-                "SELECT key, date_part('epoch', handled_at) FROM public.handled",
-            )
-        )
+        return dict(query(self.url, "SELECT key, date_part('epoch', handled_at) FROM public.handled"))
 
     def close(self) -> None:
         for program in self.programs:
@@ -237,9 +189,7 @@ class Receiver:
 
     def _expect_refusal(self, loop: Program) -> None:
         wait_for("the loop for every type to be refused", lambda: not loop.is_alive())
-        if "has named its event types" not in Path(loop.log).read_text(
-            encoding="utf-8"
-        ):
+        if "has named its event types" not in Path(loop.log).read_text(encoding="utf-8"):
             loop.check()
 
 
@@ -257,15 +207,8 @@ class KafkaConsumer:
         return list(self._records.copy().values())
 
     def _consume(self, bootstrap: str) -> None:
-        settings = {
-            "bootstrap.servers": bootstrap,
-            "group.id": "service",
-            "log_level": 0,
-        }
-        settings |= {
-            "isolation.level": "read_committed",
-            "auto.offset.reset": "earliest",
-        }
+        settings = {"bootstrap.servers": bootstrap, "group.id": "service", "log_level": 0}
+        settings |= {"isolation.level": "read_committed", "auto.offset.reset": "earliest"}
         settings |= {"topic.metadata.refresh.interval.ms": 2000}
         with closing(Consumer(settings)) as consumer:
             consumer.subscribe(TOPICS)
@@ -274,9 +217,7 @@ class KafkaConsumer:
                     continue
                 if record.error():
                     raise Failed(str(record.error()))
-                event = Event(
-                    record.key().decode(), dict(record.headers())["id"].decode()
-                )
+                event = Event(record.key().decode(), dict(record.headers())["id"].decode())
                 # After a rebalance, a group reads its uncommitted offsets again.
                 place = (record.topic(), record.partition(), record.offset())
                 if self._records.setdefault(place, event) != event:

@@ -22,9 +22,7 @@ def install_binary(_: Deployment, pillion: str, node: Node) -> None:
 
 
 def edit_file(_: Deployment, __: str, node: Node) -> None:
-    node.file.write_text(
-        re.sub(r"(?m)^(defaults|on\.error) = .*\n", "", node.file.read_text())
-    )
+    node.file.write_text(re.sub(r"(?m)^(defaults|on\.error) = .*\n", "", node.file.read_text()))
 
 
 def use_service_logins(deployment: Deployment, _: str, node: Node) -> None:
@@ -34,9 +32,7 @@ def use_service_logins(deployment: Deployment, _: str, node: Node) -> None:
 
 def add_replication_login(deployment: Deployment, _: str, node: Node) -> None:
     if deployment.is_project:
-        node.variables["PILLION_POSTGRES_REPLICATION_URL"] = deployment.url(
-            "relay", ""
-        ).removesuffix("/")
+        node.variables["PILLION_POSTGRES_REPLICATION_URL"] = deployment.url("relay", "").removesuffix("/")
 
 
 def name_protocol(deployment: Deployment, _: str, node: Node) -> None:
@@ -80,23 +76,13 @@ def report(node: Node) -> str:
 
 
 RESTART = Step("restart", restart, WORKER_LACKS_SQL)
-SINGLE_LOGIN_SETUP = Step(
-    "setup", repeat_single_login_setup, "has the SQL of an earlier release"
-)
+SINGLE_LOGIN_SETUP = Step("setup", repeat_single_login_setup, "has the SQL of an earlier release")
 ON_EACH_MACHINE = [
     Step("binary", install_binary, "PILLION_POSTGRES_REPLICATION_URL is unknown"),
     Step("file", edit_file, 'remove that release\'s line on.error = "dead-letter"'),
     Step("service-logins", use_service_logins, "Use the login of"),
-    Step(
-        "replication-login",
-        add_replication_login,
-        "lacks the replication privilege. Set postgres.replication.url",
-    ),
-    Step(
-        "listener",
-        name_protocol,
-        "Kafka clients have used this data directory without one",
-    ),
+    Step("replication-login", add_replication_login, "lacks the replication privilege. Set postgres.replication.url"),
+    Step("listener", name_protocol, "Kafka clients have used this data directory without one"),
     RESTART,
 ]
 AFTERWARDS = [
