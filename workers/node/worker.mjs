@@ -33,8 +33,9 @@ export async function emit(db, aggregate, key, type, payload, options) {
   // This does not call the SQL function `emit`, which exists only in pillion's own schemas.
   await send(
     db,
-    `INSERT INTO ${quotedSchema(options)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
-     VALUES (gen_random_uuid(), $1, $2, $3, $4::text::jsonb, coalesce($5, nullif(current_setting('pillion.taken_context', true), '')))`,
+    (where) => `INSERT INTO ${quotedSchema(options)}.outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext)
+     SELECT gen_random_uuid(), $1, $2, $3, $4::text::jsonb, coalesce($5, nullif(current_setting('pillion.taken_context', true), ''))
+     ${where} RETURNING 1`,
     [aggregate, keyText(key), type, json(payload), traceContext()],
   );
 }
@@ -45,16 +46,19 @@ export async function schedule(db, aggregate, key, type, payload, when, options)
   const [at, delay] = typeof when === "string" ? [null, when] : [when.toISOString(), null];
   await send(
     db,
-    `SELECT ${quotedSchema(options)}.schedule($1, $2::text, $3, $4::text::jsonb,
-       coalesce($5::text::timestamptz, now() + $6::text::interval), $7)::text`,
+    (where) => `SELECT ${quotedSchema(options)}.schedule($1, $2::text, $3, $4::text::jsonb,
+       coalesce($5::text::timestamptz, now() + $6::text::interval), $7)::text ${where}`,
     [aggregate, keyText(key), type, json(payload), at, delay, options?.newTrace ? "" : traceContext()],
   );
 }
 
 /** @type {typeof import("./worker.mjs").cancel} */
 export async function cancel(db, aggregate, key, type, options) {
-  const sql = `SELECT ${quotedSchema(options)}.cancel($1, $2::text, $3) AS found`;
-  const [row] = await send(db, sql, [aggregate, keyText(key), type]);
+  const row = await send(
+    db,
+    (where) => `SELECT ${quotedSchema(options)}.cancel($1, $2::text, $3) AS found ${where}`,
+    [aggregate, keyText(key), type],
+  );
   return row.found;
 }
 
@@ -818,22 +822,26 @@ function killIfFrozen(seconds) {
 }
 
 /**
- * Runs a statement in the caller's transaction, or throws if there is none. Unless the library reports a transaction, the
- * server decides: a transaction's id outlasts its statement only inside one.
- * @type {typeof query}
+ * Runs a statement in the caller's transaction and returns its row, or throws if there is no transaction. Unless the library
+ * reports one, the server decides: a transaction's id outlasts its statement only inside one. The statement itself
+ * compares that id, because the caller may roll back in between.
+ * @param {Database} db
+ * @param {(where: string) => string} statement It must return one row, and have the clause after its other parameters.
+ * @param {unknown[]} values
  */
-async function send(db, sql, values) {
-  if (!reportsTransaction(db)) {
-    await query(db, "SELECT pg_current_xact_id()::text", []);
-    const [row] = await query(db, "SELECT pg_current_xact_id_if_assigned()::text AS id", []);
-    if (!row.id) {
-      throw new Error(
-        "emit, schedule and cancel need a transaction, but got a pool or a client without one, so they would commit separately from your data. " +
-          "Pass a handler's db, your ORM's transaction, or a client of pg after BEGIN",
-      );
-    }
+async function send(db, statement, values) {
+  if (reportsTransaction(db)) return (await query(db, statement(""), values))[0];
+
+  const [{ id }] = await query(db, "SELECT pg_current_xact_id()::text AS id", []);
+  const where = `WHERE pg_current_xact_id_if_assigned()::text = $${values.length + 1}`;
+  const [row] = await query(db, statement(where), [...values, id]);
+  if (!row) {
+    throw new Error(
+      "emit, schedule and cancel need a transaction, but got a pool or a client without one, so they would commit separately from your data. " +
+        "Pass a handler's db, your ORM's transaction, or a client of pg after BEGIN",
+    );
   }
-  return query(db, sql, values);
+  return row;
 }
 
 /**

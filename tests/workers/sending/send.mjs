@@ -68,6 +68,15 @@ for (const [name, db] of Object.entries(outside)) {
   await attempt(`schedule with ${name}`, () => schedule(db, "order", "refused", "Scheduled", {}, "1 hour"), /need a transaction/);
   await attempt(`cancel with ${name}`, () => cancel(db, "order", "refused", "Kept"), /need a transaction/);
 }
+
+// A rollback that is queued beside a call ends the transaction while the call is still running.
+for (const checks of [0, 1, 2]) {
+  await idleClient.query("BEGIN");
+  const sending = emit(wrap(idleClient), "order", "refused", "Sent", {}).catch((error) => assert.match(error.message, /need a transaction/));
+  for (let check = 0; check < checks; check++) await idleClient.query("SELECT");
+  await Promise.all([sending, idleClient.query("ROLLBACK")]);
+}
+assert.equal((await idleClient.query("SELECT FROM pillion.outbox WHERE aggregateid = 'refused'")).rowCount, 0);
 idleClient.release();
 
 const invalidValues = {
