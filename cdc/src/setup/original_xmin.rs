@@ -92,12 +92,17 @@ fn needs_trigger(table: &TableName) -> String {
     )
 }
 
-/// A dump brings the ids of another server into the column, so a value counts only if it precedes `xmin`. Ids below 3 belong
-/// to no transaction.
+/// A dump brings the ids of another server into the column, so a value counts only if its transaction began or committed
+/// before that of `xmin`. The trigger can see an `xmin` of its own transaction, which commits last. Ids below 3 belong to no
+/// transaction.
 fn expression_in(row: &str) -> String {
     let recorded = format!("{row}{COLUMN}::text::xid");
     format!(
         "CASE WHEN ({row}{COLUMN} BETWEEN 3 AND 4294967295) IS NOT TRUE THEN {row}xmin
-          WHEN age({recorded}) > age({row}xmin) THEN {recorded} ELSE {row}xmin END"
+          WHEN age({recorded}) > age({row}xmin) THEN {recorded}
+          WHEN NOT current_setting('track_commit_timestamp')::boolean THEN {row}xmin
+          WHEN pg_xact_commit_timestamp({recorded})
+            < coalesce(pg_xact_commit_timestamp({row}xmin), CASE WHEN age({row}xmin) <= 0 THEN timestamptz 'infinity' END)
+          THEN {recorded} ELSE {row}xmin END"
     )
 }

@@ -71,6 +71,21 @@ async fn updated_rows_keep_their_place_after_a_lost_slot_or_a_promotion() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_keeps_its_place_if_an_older_transaction_updates_it() -> Result<()> {
+    let project = Project::new(COMMIT_TIMES, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let older = project.orders().await?;
+    older.batch_execute("BEGIN; SELECT pg_current_xact_id()").await?;
+    for number in 4..=6 {
+        project.send(number..=number).await?;
+    }
+    let updates = [4, 5, 5].map(|number| format!("UPDATE pillion.outbox SET type = type WHERE payload = '{number}';"));
+    older.batch_execute(&format!("{} COMMIT", updates.concat())).await?;
+    project.drop_slots().await?;
+    project.assert_recovered_without_a_report(6).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn updated_rows_keep_their_place_in_a_partition_that_was_added_during_the_gap() -> Result<()> {
     let project = Project::generate(new_server(COMMIT_TIMES).await?, "").await?;
     let early = "CREATE TABLE pillion.early PARTITION OF pillion.outbox FOR VALUES FROM (1) TO (5)";
