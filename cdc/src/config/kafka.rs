@@ -53,7 +53,7 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
     Row::new("topic.key.partitions", choice(&[("current", false), ("original", true)]), "original", field!(keeps_original_partitions),
         "the partitions for an outbox's keys: those that the topic had at first, or all current ones from a start at which its groups have caught up"),
     Row::new("max.routed.partitions", routed_partitions(), "800", field!(routed_partitions_max),
-        "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; such a row becomes a dead letter, or fails the connector with on.error=stop or skip"),
+        "the number of partitions in the topics of route.topic.replacement at which outbox rows stop creating topics; the connector then waits at such a row, unless on.error is dead-letter"),
 ]);
 
 /// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit

@@ -54,7 +54,7 @@ impl TopicRoom {
         let Self { prefix, suffix, .. } = self;
         let routed = partitions(prefix, suffix);
         let refusal = self.partitions_max.filter(|limit| routed >= *limit).map(|limit| {
-            format!("the topics named {prefix}*{suffix} have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting, or create this topic with `pillion topic create`")
+            format!("the topics named {prefix}*{suffix} have {routed} partitions, and max.routed.partitions is {limit}. {FIX}. Otherwise raise that setting, or create this topic with `pillion topic create TOPIC`")
         });
         Room { refusal, needs_dead_letter_topic: self.has_dead_letters && partitions("", "") >= CROWDED_PARTITIONS }
     }
