@@ -5,7 +5,8 @@
 //! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. Since 0.3.0, the
 //! node was restored once, and has a recovery horizon, an accepted gap and a loss. Since 0.4.0, it has
 //! conditional commits and the group of a stopped service. Since 0.5.0, it has an event that is set aside, a discarded
-//! event, its claim in `pillion.notes`, and its restore in `__pillion-undone`. `write_node.py` writes it.
+//! event, its claim in `pillion.notes`, and its restore in `__pillion-undone`. Since 0.6.0, it has a
+//! postponed event, a paused type, a discard with its reason and its history, and a recurring event. `write_node.py` writes it.
 
 use std::fs;
 use std::path::Path;
@@ -88,7 +89,8 @@ impl Node {
         let settings = files.path().join("node.toml");
         let text = fs::read_to_string(&settings)?;
         // A release before that one printed its offsets without the committed view.
-        let view = if text.contains("defaults = ") { "" } else { "transaction.visibility = 'all'\n" };
+        let has_view = text.contains("defaults = ") || text.contains("transaction.visibility = ");
+        let view = if has_view { "" } else { "transaction.visibility = 'all'\n" };
         fs::write(&settings, view.to_owned() + &text.replace("defaults = \"0.4\"\n", ""))?;
         Ok(Self { files, postgres })
     }
@@ -173,6 +175,11 @@ impl Node {
         if self.files.path().join("data/typed-0").exists() {
             self.unhandled_events_return(broker).await.context("the unhandled events")?;
         }
+        if self.files.path().join("data/delayed-0").exists() {
+            self.outcomes_are_kept().await.context("the handlers' outcomes")?;
+            let runs = values_until(broker, "outbox.event.calendar", "scheduled_for").await?;
+            ensure!(runs.len() == 1, "the missed runs of the recurring event became {runs:?}");
+        }
         if self.files.path().join("data/__pillion-undone-0").exists() {
             restore_is_remembered(broker).await.context("the undone events")?;
         }
@@ -198,6 +205,27 @@ impl Node {
         let both = "SELECT string_agg(key, ' ' ORDER BY key) FROM typed HAVING count(*) >= 2";
         let keys: String = wait_for("the catch-up", || async { Ok(client.query_opt(both, &[]).await?) }).await?.get(0);
         ensure!(keys == "aside discarded", "{keys}");
+        Ok(())
+    }
+
+    /// The discard has its reason and its failure, and the delayed events wait until an operator ends their delays.
+    async fn outcomes_are_kept(&self) -> Result<()> {
+        let discards = self.configured(Pillion::new("subscription discarded delayed --json")).json().await?;
+        ensure!(discards["discardedEvents"][0]["reason"] == "withdrawn", "{discards}");
+        let client = self.postgres.connect_to("shop").await?;
+        let failures: i32 =
+            client.query_one("SELECT failures FROM delayed_history WHERE was_discarded", &[]).await?.get(0);
+        ensure!(failures == 1, "the discarded event has {failures} failures");
+
+        let take = "SELECT key FROM delayed_take()";
+        ensure!(client.query(take, &[]).await?.is_empty(), "a delayed event was taken");
+        self.configured(Pillion::new("subscription retry delayed --postponed")).succeed().await?;
+        let mut keys: Vec<String> = Vec::new();
+        for _ in 0..2 {
+            keys.push(client.query_one(take, &[]).await?.get(0));
+        }
+        keys.sort();
+        ensure!(keys == ["paused", "postponed"], "{keys:?}");
         Ok(())
     }
 

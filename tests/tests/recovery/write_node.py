@@ -17,6 +17,7 @@ from harness import Broker, Failed, Postgres, Program, free_ports, run, scratch_
 
 SETTINGS = r"""
 ui.stuck.time.ms = 1000
+transaction.visibility = "committed"
 log.dirs = "data"
 backup.url = "backups"
 offsets.topic.num.partitions = 1
@@ -71,6 +72,17 @@ postgres.url = "{url}"
 topics = "typed"
 table = "typed"
 deduplicate.retention.ms = 3000000000000
+
+[subscription.delayed]
+postgres.url = "{url}"
+topics = "delayed"
+table = "delayed"
+deduplicate.retention.ms = 3000000000000
+
+[recurring.new_year]
+cron = "0 0 1 1 *"
+aggregate = "calendar"
+type = "YearBegan"
 """
 # The state of this many tables exceeds 16 KiB, from which a progress record has version 3.
 TABLES = """
@@ -145,6 +157,7 @@ def create_schema(node: Node) -> None:
         lambda: node.configured("cdc init --connector tables --only migration"),
         lambda: node.configured("subscription init billing") + node.configured("subscription init oversized"),
         lambda: node.configured("subscription init typed"),
+        lambda: node.configured("subscription init delayed"),
         # This adds the table of notes.
         lambda: node.configured("setup outbox --only migration"),
     ]
@@ -230,13 +243,34 @@ def leave_unhandled_events(node: Node) -> None:
     node.configured(f"subscription discard typed --seq {number}")
 
 
+def leave_outcomes(node: Node) -> None:
+    """Leaves a postponed event, a paused type, and an event that was discarded after a failure."""
+    node.client("topic create delayed")
+    for outcome in ("postponed", "paused", "discarded"):
+        node.client(f"produce delayed -k {outcome} -H id={outcome} -H type={outcome}", "1\n")
+    node.until("(SELECT count(*) FROM delayed) = 3")
+    node.postgres.query("SELECT delayed_fail(seq, 'no stock') FROM delayed WHERE key = 'discarded'")
+    node.postgres.query("SELECT delayed_report(ARRAY[seq], NULL, key, 'withdrawn', 3600) FROM delayed")
+    # A handler can delay an event for only a year, and the archive is kept for longer.
+    node.postgres.query("""
+        UPDATE delayed SET retry_at = '2999-01-01' WHERE key = 'postponed';
+        UPDATE delayed_types SET paused_until = '2999-01-01' WHERE name = 'paused'""")
+
+
+def miss_a_recurring_event(node: Node) -> None:
+    """Moves the stored time of the last run back, so that the next start sends the event."""
+    if not node.postgres.query("UPDATE pillion.notes SET time_ms = 1 WHERE name LIKE '%recurring%' RETURNING 1"):
+        raise Failed("the recurring event has no note")
+
+
 def fill(node: Node) -> None:
     node.postgres.query("INSERT INTO t0 VALUES (1, 1); INSERT INTO t279 VALUES (1, 1)")
     for topic in ("outbox.event.poll --count 2", "pillion.public.t0 --count 1", "pillion.public.t279 --count 1"):
         node.client(f"consume {topic} --read-committed --wait")
     node.postgres.query(EVENTS)
     node.until("(SELECT count(*) FROM received_events) = 4")
-    node.postgres.query("SELECT received_events_take(); SELECT received_events_fail(2, 'no such customer')")
+    node.postgres.query("SELECT received_events_take_types('{Handled}')")
+    node.postgres.query("SELECT received_events_fail(2, 'no such customer')")
     node.client("consume outbox.event.order --read-committed --group readers --group-protocol consumer --count 3")
     node.client("topic create large")
     node.client("produce large", "x" * 2000)
@@ -259,7 +293,7 @@ def fill(node: Node) -> None:
 def dump(postgres: Postgres) -> None:
     """Writes the rows that the schema lacks, and what identifies the server."""
     tables = ["t0", "t278", "t279", "outbox", "scheduled_events", "received_events*", "oversized*", "typed*"]
-    tables.append("pillion.notes")
+    tables += ["delayed*", "pillion.notes"]
     rows = run([f"{postgres.binaries}/pg_dump", "--data-only", *(f"--table={name}" for name in tables), postgres.url])
     # Only recent versions of psql know \restrict.
     lines = [line for line in rows.splitlines(True) if not line.startswith(("\\restrict", "\\unrestrict"))]
@@ -286,8 +320,10 @@ def write(program: str, folder: Path, processes: ExitStack) -> None:
     process = survive_accidents(node)
     leave_a_stopped_service(node)
     leave_unhandled_events(node)
+    leave_outcomes(node)
     fill(node)
     process.kill()
+    miss_a_recurring_event(node)
     if "pillion.format=4" not in Path("data/meta.properties").read_text():
         raise Failed("the node has made no conditional commit")
     dump(postgres)
