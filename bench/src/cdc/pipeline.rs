@@ -141,7 +141,20 @@ impl Pipeline {
             pipeline.start_connector(ways)?;
         }
         pipeline.walsender()?;
+        if side == Side::Pillion {
+            pipeline.publish_first_row()?;
+        }
         Ok(pipeline)
+    }
+
+    /// A connector that adopts a slot first opens a session that it gives up, so a walsender does not show that it is ready.
+    fn publish_first_row(&self) -> Result<()> {
+        let mut consumer = Kcat::counting(self.address(), TOPIC, self.end_offset()?, 1, &self.consumer_log())?;
+        self.database.execute(
+            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
+             VALUES (gen_random_uuid(), 'order', '0', 'OrderPlaced', '{}')",
+        )?;
+        consumer.rate(1, Instant::now()).map(drop)
     }
 
     fn start_connector(&mut self, ways: &Ways) -> Result<()> {
