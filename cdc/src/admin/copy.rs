@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 use crate::catalog::Catalog;
 use crate::config::ConnectorConfig;
 use crate::postgres::profile::FULL_SCAN;
-use crate::postgres::quoting::{identifier, literal};
-use crate::postgres::{Client, Control, ControlError, PostgresUrl, ask};
+use crate::postgres::quoting::{identifier, literal, text_array};
+use crate::postgres::{Client, Control, ControlError, PostgresUrl, TableName, ask};
 use crate::preflight::slot_state;
 use crate::setup::notes::{given_up_prefix, readable_notes, recurring_prefix};
 use crate::source::polling::identity;
@@ -24,6 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct DatabaseUse {
     /// The server's system identifier and the database's OID.
     pub id: String,
+    /// The [`address`] at which it was reached.
+    pub address: String,
+    /// Its name.
+    pub name: String,
     /// One of its logical replication slots. A dump has none.
     pub slot: Option<String>,
     /// Whether another pillion process is connected to it, or something reads one of its slots.
@@ -64,7 +68,8 @@ impl DatabaseUse {
             let row = control.client().query_one(query, &[]).await?;
             let is_connected: bool = row.try_get(1)?;
             if !is_connected || Instant::now() > deadline {
-                return Ok(Self { id: database_id(&control).await?, slot: row.try_get(0)?, is_connected });
+                let (id, name) = (database_id(&control).await?, url.database().to_owned());
+                return Ok(Self { id, address: address(url), name, slot: row.try_get(0)?, is_connected });
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -148,6 +153,51 @@ pub async fn adopt_notes(config: &ConnectorConfig) -> Result<(), ControlError> {
         control.client().query(&statement, &[&prefix(&original), &prefix(&config.slot)]).await?;
     }
     Ok(())
+}
+
+/// Whether the database has one of these tables, or the table or the publication of one of these connectors.
+///
+/// # Errors
+/// When the database cannot be queried.
+pub async fn has_tables(
+    url: &PostgresUrl,
+    tables: &[&TableName],
+    connectors: &[ConnectorConfig],
+) -> Result<bool, ControlError> {
+    let tables = tables.iter().copied().chain(connectors.iter().flat_map(|config| &config.tables));
+    let tables = text_array(tables.map(TableName::to_string));
+    let publications = text_array(connectors.iter().map(|config| &config.publication));
+    let query = format!(
+        "SELECT 1 FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE nspname || '.' || relname = ANY ({tables}) OR relname = ANY ({tables})
+         UNION SELECT 1 FROM pg_publication WHERE pubname = ANY ({publications})"
+    );
+    Ok(!ask(Control::connect(url).await?.client(), &query).await?.is_empty())
+}
+
+/// Whether an outbox has a row that was written after its primary key was created. A restore loads the rows first.
+///
+/// # Errors
+/// When the database cannot be queried.
+pub async fn has_written_rows(config: &ConnectorConfig) -> Result<bool, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    for table in &config.tables {
+        let table = if table.schema.is_empty() { identifier(&table.name) } else { table.quoted() };
+        let exists = format!("SELECT 1 WHERE to_regclass({}) IS NOT NULL", literal(&table));
+        let written = format!(
+            "{FULL_SCAN} SELECT 1 FROM {table} o JOIN pg_constraint c ON conrelid = o.tableoid AND contype = 'p'
+             WHERE age(o.xmin) BETWEEN 0 AND age(c.xmin) - 1 LIMIT 1"
+        );
+        if !ask(control.client(), &exists).await?.is_empty() && !ask(control.client(), &written).await?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The URL's first host and its port.
+pub fn address(url: &PostgresUrl) -> String {
+    format!("{}:{}", url.host(), url.port())
 }
 
 /// Whether two values of [`DatabaseUse::id`] name databases of one server.

@@ -45,6 +45,8 @@ pub struct SubscriptionConfig {
     pub is_implicit: bool,
     /// Whether its database is that of `pillion dev`, whose tables are filled again after a reset.
     pub is_disposable: bool,
+    /// Whether the cluster is pillion's own broker, which decides the advice for positions from another cluster.
+    pub uses_own_broker: bool,
     /// The connectors that it waits for after a restore of a database.
     pub senders: Senders,
     pub(super) starts_at_end: bool,
@@ -103,6 +105,7 @@ impl SubscriptionConfig {
             table_bytes_max: 0,
             is_implicit: false,
             is_disposable: false,
+            uses_own_broker: false,
             senders: Senders::default(),
             starts_at_end: false,
             id_header: None,

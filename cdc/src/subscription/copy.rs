@@ -52,7 +52,8 @@ impl<'a> CopiedSubscription<'a> {
     pub async fn forget_positions(config: &'a SubscriptionConfig) -> Result<Self> {
         let database = Database::open(config).await?;
         let statements = format!(
-            "UPDATE {{table_owner}} SET token = ~token, error = NULL, cluster_id = NULL, database_id = NULL;
+            "UPDATE {{table_owner}} SET token = ~token, error = NULL, cluster_id = NULL, database_id = NULL,
+                database_address = NULL, database_name = NULL;
              DELETE FROM {{table_checkpoints}};
              DELETE FROM {{table_offsets}};
              DELETE FROM {{table_undone}} WHERE state <> 'held';

@@ -51,16 +51,16 @@ struct Object {
 }
 
 impl<'a> Database<'a> {
-    /// As [`open`](Self::open), but it first migrates older SQL that the login owns. `auto.init` also creates missing objects.
-    pub(super) async fn migrate_and_open(config: &'a SubscriptionConfig) -> Result<Self> {
-        let database = Self::connect(config).await?;
-        let objects = database.objects().await?;
+    /// Migrates older SQL that the login owns, and checks the tables and functions. `auto.init` also creates missing objects.
+    pub(super) async fn migrated(self) -> Result<Self> {
+        let config = self.config;
+        let objects = self.objects().await?;
         let is_older = is_older(&objects);
         let may_migrate = may_migrate(&objects);
-        if may_migrate || !is_older && config.auto_init && database.missing(&objects).is_some() {
-            database.refuse_dropped_table(&objects)?;
+        if may_migrate || !is_older && config.auto_init && self.missing(&objects).is_some() {
+            self.refuse_dropped_table(&objects)?;
             let steps = schema::setup_steps(&config.table, &Setup::default());
-            apply_on(&database.control, &steps).await.map_err(|error| {
+            apply_on(&self.control, &steps).await.map_err(|error| {
                 let message = error.to_string();
                 if matches!(error.cause.into(), Fatal(_)) { Fatal(message) } else { Unavailable(message) }
             })?;
@@ -68,7 +68,7 @@ impl<'a> Database<'a> {
                 tracing::info!(table = %config.table, revision = REVISION, "pillion's SQL was migrated");
             }
         }
-        database.checked().await
+        self.checked().await
     }
 
     /// Connects, and checks the tables and functions.

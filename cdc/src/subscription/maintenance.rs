@@ -1,5 +1,5 @@
 //! Measures the queue and the event types, tidies the queue and deletes expired ids. It has its own connection,
-//! so it seldom delays a delivery, and it keeps running while the subscription is paused.
+//! so it seldom delays a delivery, and it keeps running while the subscription is paused, unless the tables belong to another deployment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::database::Database;
 use super::error::Result;
 use super::event_types::{EventTypes, WATCHED_TYPES_MAX};
 use super::monitor::{Monitor, Reading};
+use super::origin::WritePermission;
 use super::staging;
 use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
 use super::status::SubscriptionStatus;
@@ -24,11 +25,16 @@ const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(20);
 pub(super) const SETTLING_TIME: Duration = Duration::from_secs(30);
 const PRUNED_ROWS_MAX: u64 = 5000;
 
-pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> ! {
+pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus, permission: &WritePermission) -> ! {
+    let mut permission = permission.subscribe();
     loop {
-        let Err(error) = maintain(config, status).await;
-        // The session reports the same causes.
-        tracing::debug!(%error, "the subscription's tables cannot be maintained");
+        drop(permission.wait_for(|is_granted| *is_granted == Some(true)).await);
+        tokio::select! {
+            biased;
+            _ = permission.wait_for(|is_granted| *is_granted == Some(false)) => {}
+            // The session reports the same causes.
+            Err(error) = maintain(config, status) => tracing::debug!(%error, "the subscription's tables cannot be maintained"),
+        }
         status.update(|status| status.queue = None);
         sleep(INTERVAL).await;
     }

@@ -7,7 +7,7 @@ use pillion_client::{Admin, Client, GroupMetadata, IsolationLevel, reset};
 use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
-use super::error::Result;
+use super::error::{Result, SubscriptionError};
 use super::expiry::{ExpiredTopic, expired_topics};
 use super::position::Log;
 use super::redelivery_sql::{mark_skipped, mark_waiting};
@@ -55,11 +55,7 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     let topics = list_topics(&admin, &database).await?;
     let logs = topics.logs(&admin).await?;
     let positions = store::positions(&database).await?;
-    let recent = format!(
-        "SELECT to_json(count(*) > 0) FROM {} WHERE seen_at > now() - interval '1 minute'",
-        database.name("_owner")
-    );
-    let is_running = database.value(&recent).await?;
+    let is_running = is_running(&database).await?;
     let mut offsets = Offsets { missing_topics: topics.missing(), is_running, ..Offsets::default() };
     let deleted = topics.deleted(&positions);
     let are_all_found = origin::are_all_found(&positions, &logs, &deleted);
@@ -91,6 +87,11 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     Ok(offsets)
 }
 
+async fn is_running(database: &Database<'_>) -> Result<bool> {
+    let query = "SELECT to_json(count(*) > 0) FROM {table_owner} WHERE seen_at > now() - interval '1 minute'";
+    database.value(&database.sql(query)).await
+}
+
 /// The effect of a [`reset()`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResetMode {
@@ -107,7 +108,7 @@ pub enum ResetMode {
 /// Moves the offsets of the subscribed partitions that `is_selected` accepts. Those of a deleted topic are removed.
 ///
 /// # Errors
-/// As [`offsets`].
+/// As [`offsets`], and if the offsets belong to another deployment that is running.
 pub async fn reset(
     config: &SubscriptionConfig,
     is_selected: &dyn Fn(&str, i32) -> bool,
@@ -120,8 +121,10 @@ pub async fn reset(
     let topics = list_topics(&admin, &database).await?;
     let mut logs = topics.logs(&admin).await?;
     let forgets_all = mode == ResetMode::MoveAndForget && logs.iter().all(|log| is_selected(&log.topic, log.partition));
-    logs.retain(|log| is_selected(&log.topic, log.partition));
     let positions = store::positions(&database).await?;
+    let mut deleted = topics.deleted(&positions);
+    let takeover = takeover_note(&database, &admin, origin::are_all_found(&positions, &logs, &deleted)).await?;
+    logs.retain(|log| is_selected(&log.topic, log.partition));
     let mut copied =
         if target == Target::Current { repeats::copied_offsets(config, &admin).await? } else { Vec::new() };
     copied.retain(|it| !positions.contains_key(&(it.topic.clone(), it.partition)));
@@ -132,7 +135,7 @@ pub async fn reset(
         PartitionLag { topic: log.topic.clone(), partition: log.partition, committed, ..PartitionLag::default() }
     });
     let stored: Vec<_> = stored.collect();
-    let (mut plans, mut moved) = (Vec::new(), Vec::new());
+    let (mut plans, mut starts) = (Vec::new(), Vec::new());
     for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
         let planned = reset::plan(&admin, &logs[0].topic, target, IsolationLevel::ReadCommitted, &stored).await?;
         for log in logs {
@@ -142,24 +145,22 @@ pub async fn reset(
             {
                 repeats::check_reset(&database, &client, log, plan.offset, current).await?;
             }
-            moved.push((log, plan.offset));
+            starts.push((log, plan.offset));
             let stored = positions.get(&(log.topic.clone(), log.partition));
             let is_recreated = stored.is_some_and(|it| it.is_of_other_topic(log));
             if mode == ResetMode::Move && is_recreated {
                 repeats::check_rebuilt(&database, &client, log, plan.offset).await?;
             }
             let note = is_recreated.then_some("the topic was recreated");
-            plans.push(Planned { note: plan.note.or(note), ..plan.clone() });
+            plans.push(Planned { note: takeover.or(plan.note).or(note), ..plan.clone() });
         }
     }
-    let mut deleted = topics.deleted(&positions);
     deleted.retain(|topic| is_selected(topic, 0));
     for position in positions.values().filter(|position| deleted.contains(&position.topic)) {
         let (topic, partition, current) = (position.topic.clone(), position.partition, Some(position.next_offset));
-        plans.push(Planned { topic, partition, current, offset: 0, note: Some("the topic was deleted") });
+        plans.push(Planned { topic, partition, current, offset: 0, note: takeover.or(Some("the topic was deleted")) });
     }
     if mode != ResetMode::Preview && !plans.is_empty() {
-        let starts = moved;
         let moved = positions_at(config, &client, &starts).await?;
         let (store, _) = Store::open(&database).await?;
         if mode == ResetMode::Move {
@@ -174,6 +175,21 @@ pub async fn reset(
             client.commit_offsets(&GroupMetadata::outside(config.group()), moved.iter().map(committed).collect()).await;
     }
     Ok(plans)
+}
+
+/// The plan's note if the positions belong to another deployment. It fails while that deployment is running.
+async fn takeover_note(database: &Database<'_>, admin: &Admin, are_all_found: bool) -> Result<Option<&'static str>> {
+    if are_all_found || origin::problem(database, admin).await?.is_none() {
+        return Ok(None);
+    }
+    if is_running(database).await? {
+        return Err(SubscriptionError::Fatal(format!(
+            "another pillion deployment has used {} in {} within the last minute, so nothing was changed. Check the \
+             database's URL. If it is right, stop that deployment, wait for a minute, and run this command again",
+            database.config.table, database.config.postgres
+        )));
+    }
+    Ok(Some("takes the database over from another deployment"))
 }
 
 /// Begins the transaction of a reset after which events are delivered again. It deletes the waiting rows of those events,

@@ -17,6 +17,7 @@ use super::database::Database;
 use super::delivery::{Counts, Delivery};
 use super::error::{Result, SubscriptionError};
 use super::findings::Findings;
+use super::origin::WritePermission;
 use super::position::{Log, Position};
 use super::room::Room;
 use super::senders::History;
@@ -55,10 +56,17 @@ struct Session<'a> {
 }
 
 /// Delivers until something fails or changes. It can be dropped at any point.
-pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus, history: &mut History) -> Result<!> {
+pub(super) async fn run(
+    config: &SubscriptionConfig,
+    status: &SubscriptionStatus,
+    history: &mut History,
+    permission: &WritePermission,
+) -> Result<!> {
     status.update(|it| it.has_caught_up = false);
+    let database = Database::connect(config).await?;
+    Box::pin(origin::require_own(&database, permission)).await?;
     config.senders.require_no_rewind()?;
-    let database = &Database::migrate_and_open(config).await?;
+    let database = &database.migrated().await?;
     let client = topics::connect(config).await?;
     config.senders.until_checked(database, &client, history).await?;
     // A rewind that is reported from now on ends the session, even if a recovery follows at once.

@@ -10,6 +10,7 @@ use tracing::Instrument;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
+use super::origin::WritePermission;
 use super::senders::History;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::{maintenance, retention, session};
@@ -67,10 +68,11 @@ async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, 
         }
         let delivering = async {
             status.set(SubscriptionState::Starting, None);
+            let permission = WritePermission::new(None);
             tokio::select! {
                 biased;
-                error = sessions(config, status) => error,
-                never = maintenance::run(config, status) => match never {},
+                error = sessions(config, status, &permission) => error,
+                never = maintenance::run(config, status, &permission) => match never {},
                 never = retention::keep_declaring_topics(config) => match never {},
             }
         };
@@ -80,12 +82,16 @@ async fn while_leader(config: &SubscriptionConfig, status: &SubscriptionStatus, 
     }
 }
 
-async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> SubscriptionError {
+async fn sessions(
+    config: &SubscriptionConfig,
+    status: &SubscriptionStatus,
+    permission: &WritePermission,
+) -> SubscriptionError {
     let mut backoff = Backoff::default();
     let mut history = History::new();
     loop {
         let started = Instant::now();
-        let Err(mut error) = session::run(config, status, &mut history).await;
+        let Err(mut error) = session::run(config, status, &mut history, permission).await;
         // The start's checks explain a dropped table or a revoked privilege better than the failed statement.
         if let SubscriptionError::Fatal(_) = error
             && let Err(cause @ SubscriptionError::Fatal(_)) = Database::diagnose(config).await

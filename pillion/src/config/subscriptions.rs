@@ -122,5 +122,8 @@ fn typed(name: &str, plain: &Settings, own: &Settings, problems: &mut Vec<String
     });
     problems.extend(found.iter().map(|problem| format!("subscription {name}: {problem}")));
     let uses_own_broker = !settings.contains_key(keys::BOOTSTRAP_SERVERS);
-    config.filter(|_| found.is_empty()).map(|config| Subscription { config, uses_own_broker })
+    config.filter(|_| found.is_empty()).map(|mut config| {
+        config.uses_own_broker = uses_own_broker;
+        Subscription { config, uses_own_broker }
+    })
 }

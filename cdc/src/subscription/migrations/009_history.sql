@@ -49,4 +49,5 @@ IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = '{table}'::regclass AND
 END IF;
 
 -- The cluster to whose topics the positions refer, and the database in which they were stored. They reveal a restored dump.
-ALTER TABLE {table_owner} ADD IF NOT EXISTS cluster_id text, ADD IF NOT EXISTS database_id text;
+ALTER TABLE {table_owner} ADD IF NOT EXISTS cluster_id text, ADD IF NOT EXISTS database_id text,
+    ADD IF NOT EXISTS database_address text, ADD IF NOT EXISTS database_name text;

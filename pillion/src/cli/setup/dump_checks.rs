@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use pillion_backup::{BackupConfig, Store};
-use pillion_cdc::admin::copy::{DatabaseUse, SlotName};
+use pillion_cdc::admin::copy::{DatabaseUse, SlotName, has_tables, has_written_rows};
 use pillion_cdc::backup::uses_slot;
 use pillion_cdc::subscription::Origin;
 
@@ -28,7 +28,7 @@ pub(super) async fn require_copy(databases: &[Database], path: &Path, backup: &B
             if facts.is_taken(&SlotName::read(connector).await?, &directory) {
                 let has_section = database.connector_names.contains_key(&connector.slot);
                 let section = if has_section { format!("CONNECTOR_{}_", name.to_uppercase()) } else { String::new() };
-                variables.push(format!("\n    PILLION_{section}SLOT_NAME=pillion_staging_{name}"));
+                variables.push(format!("\n    PILLION_{section}SLOT_NAME={}", facts.own_slot_name(name)));
             }
         }
         all_facts.push(facts);
@@ -43,9 +43,23 @@ pub(super) async fn require_copy(databases: &[Database], path: &Path, backup: &B
     if directory.is_original(&all_facts) {
         refusals.push(format!(
             "the data directory {} belongs to a deployment that was not started from these dumps, and may be production's. \
-             Use an empty one. If it is an earlier staging directory, stop its pillion and move it away",
+             Use an empty one. If it is an earlier staging directory, stop its pillion and move it away. If it has \
+             backups, also give this deployment an empty destination in backup.url",
             path.display()
         ));
+    }
+    if !all_facts.iter().any(|facts| facts.has_tables) {
+        refusals.push(
+            "no database has pillion's tables, so no dump has been restored. Check the URLs, and restore the dumps with \
+             pg_restore"
+                .to_owned(),
+        );
+    } else if directory.has_no_new_dump(&all_facts) {
+        refusals.push(
+            "this deployment is already set up, and none of its databases has been restored since. Start it with \
+             `pillion run`. To refresh it, first restore the dumps into new databases"
+                .to_owned(),
+        );
     }
     refusals.extend(backup_refusal(backup, &directory).await?);
     ensure!(refusals.is_empty(), "nothing was changed, because:\n  - {}", refusals.join("\n  - "));
@@ -55,6 +69,10 @@ pub(super) async fn require_copy(databases: &[Database], path: &Path, backup: &B
 fn database_refusal(database: &Database, refusal: &DatabaseRefusal) -> String {
     let fix = match refusal {
         DatabaseRefusal::Connected => "Check its URL. If that pillion is this deployment's, stop it",
+        DatabaseRefusal::Replaced => {
+            "Check its URL. If this is another server with the same address, restore the dump into a database with \
+             another name"
+        }
         _ => "Give this deployment the URL of a new database, into which you have restored the dump",
     };
     format!("the database of {}, {}, may be production's: {refusal}. {fix}", database.title(), database.target.url)
@@ -81,7 +99,16 @@ async fn read_database(database: &Database) -> Result<DatabaseFacts> {
     for config in &database.target.subscriptions {
         origins.extend(Origin::read(config).await?);
     }
-    Ok(DatabaseFacts { usage, origins })
+    let tables = Vec::from_iter(database.target.subscriptions.iter().map(|config| &config.table));
+    let has_tables = has_tables(&database.target.url, &tables, &database.target.connectors).await?;
+    let mut has_sent = false;
+    // This reads whole outboxes, so it is skipped if a record shows where the database comes from.
+    if origins.iter().all(|origin| origin.database_id.is_none()) {
+        for config in database.target.connectors.iter().filter(|config| !config.capture.is_enabled()) {
+            has_sent |= has_written_rows(config).await?;
+        }
+    }
+    Ok(DatabaseFacts { usage, has_tables, has_sent, origins })
 }
 
 fn read_directory(path: &Path) -> Result<DirectoryFacts> {
@@ -95,10 +122,12 @@ fn read_directory(path: &Path) -> Result<DirectoryFacts> {
         path.display()
     );
     let properties = config::read_text(&meta).map_err(anyhow::Error::msg)?;
+    let mark = CopyMark::read(path)?;
     Ok(DirectoryFacts {
         cluster_id: properties.lines().find_map(|line| line.strip_prefix("cluster.id=")).map(str::to_owned),
         has_records: has_records(path).with_context(|| format!("cannot read {}", path.display()))?,
-        adopted: CopyMark::read(path)?.map(|mark| mark.databases),
+        is_finished: mark.as_ref().is_some_and(|mark| mark.is_finished),
+        adopted: mark.map(|mark| mark.databases),
     })
 }
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use anyhow::{Context, Result};
 use pillion_test_kit::postgres::connect;
 use pillion_test_kit::{Pillion, Running, succeed, tool, wait_for};
-use pillion_test_postgres::Server;
+use pillion_test_postgres::{HeldPort, Server};
 use tokio_postgres::Client;
 
 use super::{INSERT, Project, SERVICES, TEN_SLOTS, printed_command, until_healthy, until_problems};
@@ -122,15 +122,19 @@ impl<'a> Staging<'a> {
         Ok(Self { project, server, services, slot_names: Vec::new() })
     }
 
-    /// Replaces a service's database with a dump of production's as it is now.
-    async fn copy(&self, name: &str) -> Result<()> {
+    async fn create_empty(&self, name: &str) -> Result<()> {
         let administrator = self.server.connect().await?;
         let is_free =
             format!("SELECT count(*) = 0 FROM pg_replication_slots WHERE active AND database = '{name}_staging'");
         until(&administrator, &is_free).await?;
         administrator.batch_execute(&format!("DROP DATABASE IF EXISTS {name}_staging WITH (FORCE)")).await?;
         administrator.batch_execute(&format!("CREATE DATABASE {name}_staging OWNER {name}")).await?;
-        administrator.batch_execute(&format!("REVOKE CONNECT ON DATABASE {name}_staging FROM PUBLIC")).await?;
+        Ok(administrator.batch_execute(&format!("REVOKE CONNECT ON DATABASE {name}_staging FROM PUBLIC")).await?)
+    }
+
+    /// Replaces a service's database with a dump of production's as it is now.
+    async fn copy(&self, name: &str) -> Result<()> {
+        self.create_empty(name).await?;
         let (binaries, file) = (self.server.binaries(), self.project.path(&format!("{name}.dump")));
         let production = self.project.services().url(name);
         succeed(tool(binaries.join("pg_dump")).args(["--format=custom", "--dbname", &production, "--file"]).arg(&file))
@@ -192,6 +196,7 @@ async fn staging_handles_each_event_of_its_dumps_once_and_is_refreshed_beside_pr
     let refusal = staging.command(FROM_DUMP).fail().await?;
     let variables = refusal.split_whitespace().filter_map(|word| word.split_once('='));
     staging.slot_names = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    assert!(refusal.contains("ORDERS_SLOT_NAME=pillion_orders_staging_orders"), "{refusal}");
     assert!(staging.command("setup --from-dump").fail().await?.contains("add --yes"));
     assert!(!project.path("staging-data").exists());
     staging.command(FROM_DUMP).succeed().await?;
@@ -200,6 +205,7 @@ async fn staging_handles_each_event_of_its_dumps_once_and_is_refreshed_beside_pr
     staging.command("backup now").succeed().await?;
     assert!(staging.command(FROM_DUMP).fail().await?.contains("a running pillion is connected"));
     first_week.terminate().await?;
+    assert!(staging.command(FROM_DUMP).fail().await?.contains("none of its databases has been restored since"));
 
     // This time, the receiver's dump has events that the sender's lacks.
     staging.copy("orders").await?;
@@ -233,7 +239,7 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
     let before = project.state().await?;
     for (command, expected) in [
         (with_production_urls(), "another deployment delivers events to it"),
-        (staging.command(FROM_DUMP).envs([("PILLION_DATA_DIR", "pillion-data")]), "the data directory"),
+        (staging.command(FROM_DUMP).envs([("PILLION_DATA_DIR", "pillion-data")]), "If it has backups, also give"),
         (staging.command(FROM_DUMP).envs([("BACKUP_URL", "store")]), "the backups of another data directory"),
         (project.command(FROM_DUMP), "may be production's"),
     ] {
@@ -250,12 +256,82 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
         project.services().execute(name, forget).await?;
     }
     assert!(with_production_urls().fail().await?.contains("pillion has used it"));
+    // A service that only sends has no subscription's tables to show it.
+    project.services().execute("orders", "DELETE FROM pillion.received_events_owner").await?;
+    assert!(with_production_urls().fail().await?.contains("a service has sent events in it"));
     assert!(!project.path("staging-data").exists());
 
     staging.copy_all().await?;
     staging.command(FROM_DUMP).succeed().await?;
     staging.run_with(101..=103).await?;
     staging.services.assert_effects((1..=10).chain(101..=103)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_reset_it_while_it_runs() -> Result<()> {
+    let (project, running) = Project::in_production("").await?;
+    let (production, server) = (project.services(), staging_server().await?);
+    let staging = Staging::new(&project, &server)?;
+    staging.copy_all().await?;
+    staging.command(FROM_DUMP).succeed().await?;
+    // Production has no position in this topic.
+    let refund = format!("{INSERT} VALUES ('refund', '0', 'Placed', '901')");
+    staging.services.execute("orders", &refund).await?;
+    let mut correct = staging.command(RUN).start().await?;
+    staging.services.until_waiting(901).await?;
+    correct.terminate().await?;
+    // The reset finds the broker through this variable, so it needs a fixed port.
+    let port = HeldPort::any()?;
+    let mistaken = |line: &str| {
+        staging.command(line).envs([
+            ("PILLION_SUBSCRIPTION_PAYMENTS_POSTGRES_URL", production.url("payments")),
+            ("PILLION_LISTENERS", port.address().to_string()),
+        ])
+    };
+
+    project.stop(running).await?;
+    let before = project.state().await?;
+    let mut wrong = mistaken(RUN).start().await?;
+    let problems = until_problems(&wrong, |list| list.contains("this very database")).await?;
+    assert!(problems.contains("may be wrong") && !problems.contains("--from-dump"), "{problems}");
+    let reset = printed_command(&problems, "subscription reset")?;
+    let plan = mistaken(&reset.replace(" --execute", "")).succeed().await?;
+    assert!(plan.contains("takes the database over"), "{plan}");
+    assert_eq!(project.state().await?, before);
+
+    let running = project.run().await?;
+    let payments = production.connect("payments").await?;
+    until(&payments, "SELECT seen_at > now() - interval '30 seconds' FROM pillion.received_events_owner").await?;
+    let refusal = mistaken(&reset).fail().await?;
+    assert!(refusal.contains("within the last minute"), "{refusal}");
+    production.send(11..=12).await?;
+    production.handle_until(12).await?;
+    wrong.terminate().await?;
+    production.assert_effects(1..=12).await?;
+    until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_refuses_empty_databases_and_a_production_that_was_just_restored() -> Result<()> {
+    let (project, running) = Project::in_production("").await?;
+    let mut staging = Staging::new(&project, &project.postgres)?;
+    let slot_name = |name: &str| (format!("PILLION_CONNECTOR_{}_SLOT_NAME", name.to_uppercase()), format!("s_{name}"));
+    staging.slot_names = SERVICES.map(slot_name).into();
+    for name in SERVICES {
+        staging.create_empty(name).await?;
+    }
+    assert!(staging.command(FROM_DUMP).fail().await?.contains("no database has pillion's tables"));
+
+    staging.copy_all().await?;
+    project.stop(running).await?;
+    let administrator = project.postgres.connect().await?;
+    administrator.batch_execute("DROP DATABASE payments WITH (FORCE)").await?;
+    administrator.batch_execute("CREATE DATABASE payments OWNER payments TEMPLATE payments_staging").await?;
+    let mistaken = staging.command(FROM_DUMP).envs([("PAYMENTS_DATABASE_URL", project.services().url("payments"))]);
+    let refusal = mistaken.fail().await?;
+    assert!(refusal.contains("the name of the original") && refusal.contains("another name"), "{refusal}");
+    assert!(!project.path("staging-data").exists());
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,9 +362,8 @@ async fn staging_without_the_command_reports_the_other_deployment_and_the_advice
 
     let has_left = "SELECT count(*) = 0 FROM pg_stat_activity WHERE application_name = 'pillion'";
     until(&blocker, has_left).await?;
-    for _ in 0..2 {
-        staging.command(&advice).succeed().await?;
-    }
+    staging.command(&advice).succeed().await?;
+    assert!(staging.command(&advice).fail().await?.contains("already set up"));
     staging.run_with(101..=103).await?;
     staging.services.assert_effects((1..=15).chain(101..=103)).await
 }

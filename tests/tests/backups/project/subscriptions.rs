@@ -118,6 +118,8 @@ async fn rebuild(change: &str) -> Result<(Project, Running, String)> {
     project.until_confirmed().await?;
     project.lose_volume(running).await?;
     let payments = project.postgres.connect_to("payments").await?;
+    // Without the record of their cluster, as after an earlier release, the tables are still maintained.
+    payments.batch_execute("UPDATE pillion.received_events_owner SET cluster_id = NULL").await?;
     payments.batch_execute(change).await?;
     project.send(4..=5).await?;
     let running = project.run().await?;
@@ -144,7 +146,9 @@ async fn without_pruning_a_rebuilt_topic_repeats_no_event_of_any_age() -> Result
     let running = project.run().await?;
     let message = running.log_with("subscription reset payments").await?;
     project.command("recover --yes").succeed().await?;
-    project.command(&printed_command(&message, "subscription reset payments")?).succeed().await?;
+    let reset = project.command(&printed_command(&message, "subscription reset payments")?);
+    payments.batch_execute("UPDATE pillion.received_events_owner SET seen_at = seen_at - interval '1 minute'").await?;
+    reset.succeed().await?;
     project.assert_delivered(&running, 5).await
 }
 

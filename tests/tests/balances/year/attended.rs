@@ -70,6 +70,9 @@ pub(super) async fn lose_volume_without_backups(year: &mut Year) -> Result<()> {
     year.pillion.restart_with(&["--set=backup.url=", "--set=log.retention.ms=-1"])?;
     printed(year, "recover").await?.arg("--yes").succeed().await?;
     for service in &year.services {
+        // A reset is refused for a minute after the lost deployment has last run.
+        let age = "UPDATE received_events_owner SET seen_at = seen_at - interval '1 minute'";
+        service.execute(age).await?;
         printed(year, &format!("subscription reset {}", service.name)).await?.succeed().await?;
         // Their earlier rows may be pruned, in which case the rebuilt topic lacks them.
         super::deposit_to_rare_keys(service).await?;
