@@ -27,6 +27,11 @@ class Cases:
     values: list[str] = field(default_factory=list)  # An event cannot have these values.
 
 
+INVALID_UNICODE = [
+    f"{operation} with invalid Unicode in the {part}"
+    for operation in ["emit", "schedule"]
+    for part in ["aggregate", "key", "type", "payload", "property name"]
+]
 CASES = {
     "python": Cases(
         "send.py",
@@ -46,20 +51,21 @@ CASES = {
         unreported=["pg queued BEGIN", "wrapper"],
         outside=["drizzle", "drizzle ended", "pg client", "pg pool", "prisma", "typeorm", "typeorm manager", "wrapper"],
         values=["Error", "function in an array", "hole", "infinity", "invalid Date", "Map", "NaN", "object as a key"]
-        + ["Promise", "Set", "symbol", "typed array", "undefined in an array"],
+        + ["Promise", "Set", "symbol", "typed array", "undefined in an array", *INVALID_UNICODE],
     ),
     "go": Cases(
         "send.go",
         reported=["database/sql", "gorm", "gorm prepared", "pgxpool"],
         unreported=["pgx connection", "wrapper"],
         outside=["database/sql", "database/sql connection", "gorm", "pgx connection", "pgxpool", "wrapper"],
-        values=["infinity", "NaN"],
+        values=["infinity", "NaN", *INVALID_UNICODE],
     ),
     "java": Cases(
         "Send.java",
         reported=["jdbc", "spring", "spring connection"],
         unreported=["jdbc BEGIN"],
         outside=["jdbc", "spring", "spring connection"],
+        values=["infinity", "NaN", "NaN from a getter", *INVALID_UNICODE],
     ),
 }
 OPERATIONS = ["emit", "schedule", "cancel"]

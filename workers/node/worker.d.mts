@@ -108,7 +108,7 @@ export function batch<Data = any, Db = pg.Client>(
 
 /**
  * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. It rejects a pool, a client
- * that is outside a transaction, and a payload with a value that JSON cannot represent, such as NaN or a Map.
+ * that is outside a transaction, invalid Unicode, and a payload with a value that JSON cannot represent, such as NaN or a Map.
  */
 export function emit(db: Database, aggregate: string, key: Key, type: string, payload: unknown, options?: SendOptions): Promise<void>;
 

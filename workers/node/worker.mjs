@@ -822,39 +822,60 @@ function killIfFrozen(seconds) {
 }
 
 /**
- * Runs a statement in the caller's transaction and returns its row, or throws if there is no transaction. Unless the library
- * reports one, the server decides: a transaction's id outlasts its statement only inside one. The statement itself
- * compares that id, because the caller may roll back in between.
- * @param {Database} db
+ * Runs a statement in the caller's transaction and returns its row, or throws if there is no transaction. The caller may
+ * roll back at any moment, as when another branch of `Promise.all` fails, and the statement must not commit by itself then.
+ * @param {any} db
  * @param {(where: string) => string} statement It must return one row, and have the clause after its other parameters.
  * @param {unknown[]} values
  */
 async function send(db, statement, values) {
-  if (reportsTransaction(db)) return (await query(db, statement(""), values))[0];
+  values.forEach(requireUnicode);
+  // Drizzle and TypeORM queue a statement only after some ticks, in which a rollback could overtake it, so this uses their client.
+  const runner = db.queryRunner ?? db;
+  const client = runner.isTransactionActive ? runner.databaseConnection : (db.session?.client ?? db);
+  const isClient = typeof client?.getTransactionStatus === "function";
+  const idSql = "SELECT pg_current_xact_id()::text AS id";
 
-  const [{ id }] = await query(db, "SELECT pg_current_xact_id()::text AS id", []);
-  const where = `WHERE pg_current_xact_id_if_assigned()::text = $${values.length + 1}`;
-  const [row] = await query(db, statement(where), [...values, id]);
-  if (!row) {
+  // Unless the transaction is known, the server decides: a transaction's id outlasts its statement only inside one.
+  let rows;
+  if (refusesLateStatements(db)) {
+    rows = await query(db, statement(""), values);
+  } else if (isClient && isIdleInTransaction(client)) {
+    rows = await query(client, statement(""), values);
+  } else if (isClient) {
+    // Nothing can run between two statements that are queued together.
+    const guarded = statement("WHERE pg_current_xact_id_if_assigned() IS NOT NULL");
+    [, rows] = await Promise.all([query(client, idSql, []), query(client, guarded, values)]);
+  } else {
+    const [{ id }] = await query(db, idSql, []);
+    rows = await query(db, statement(`WHERE pg_current_xact_id_if_assigned()::text = $${values.length + 1}`), [...values, id]);
+  }
+  if (rows.length === 0) {
     throw new Error(
       "emit, schedule and cancel need a transaction, but got a pool or a client without one, so they would commit separately from your data. " +
         "Pass a handler's db, your ORM's transaction, or a client of pg after BEGIN",
     );
   }
-  return row;
+  return rows[0];
 }
 
 /**
- * Whether `db` is known to be in a transaction. If a library renames one of these properties, `send` only takes longer.
+ * Whether `db` is a handler's or a transaction of Prisma. Both refuse a statement once their transaction has ended.
  * @param {any} db
  */
-function reportsTransaction(db) {
+function refusesLateStatements(db) {
   const attempt = attempts.getStore();
   if (attempt && (db === attempt.client || db === attempt.slot.orm)) return true;
-  if ("$queryRawUnsafe" in db) return db[Symbol.for("prisma.client.transaction.scope_context")] !== undefined;
-  // TypeORM's manager has a query runner, and Drizzle's session has a client of node-postgres.
-  const connection = db.queryRunner ?? db.session?.client ?? db;
-  return connection.isTransactionActive === true || connection.getTransactionStatus?.() === "T";
+  return "$queryRawUnsafe" in db && db[Symbol.for("prisma.client.transaction.scope_context")] !== undefined;
+}
+
+/**
+ * The status is that of the last response, so it counts only if no statement is running or queued. If node-postgres
+ * renames one of these properties, `send` only takes longer.
+ * @param {any} client
+ */
+function isIdleInTransaction(client) {
+  return client.getTransactionStatus() === "T" && client.readyForQuery && client._queryQueue?.length === 0 && client._sentQueryQueue?.length === 0;
 }
 
 /**
@@ -891,8 +912,7 @@ function json(payload) {
 }
 
 /**
- * A bigint becomes a string, because JSON.parse would round it. `jsonb` refuses half of a surrogate pair, which a text
- * column stores as U+FFFD.
+ * A bigint becomes a string, because JSON.parse would round it.
  * @this {any} The object or array that has the value.
  * @param {string} name
  * @param {unknown} value It is the result of `toJSON` if the original has that method.
@@ -903,7 +923,19 @@ function jsonValue(name, value) {
     const place = name ? ` at ${JSON.stringify(name)}` : "";
     throw new TypeError(`the payload has ${lost}${place}, which JSON cannot represent. Convert it to null, a string, an array or a plain object`);
   }
-  return typeof value === "bigint" || typeof value === "string" ? String(value).toWellFormed() : value;
+  requireUnicode(name);
+  requireUnicode(value);
+  return typeof value === "bigint" ? String(value) : value;
+}
+
+/**
+ * A text column would store half of a surrogate pair as U+FFFD, and `jsonb` would abort the transaction.
+ * @param {unknown} value
+ */
+function requireUnicode(value) {
+  if (typeof value === "string" && !value.isWellFormed()) {
+    throw new TypeError("the event's aggregate, key, type or payload has half of a surrogate pair, which is invalid Unicode. Replace it with toWellFormed()");
+  }
 }
 
 /**

@@ -22,6 +22,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import javax.sql.DataSource;
 import org.postgresql.PGConnection;
 import org.postgresql.copy.CopyManager;
@@ -82,6 +83,11 @@ public class Handlers {
         JDBC.sql("INSERT INTO effects (name) VALUES (?)").param(name).update();
     }
 
+    /** Waits for the thread, so that its statement runs at a known point. */
+    static void insertInThread(Connection db, String name) {
+        CompletableFuture.runAsync(() -> fails(() -> db.createStatement().execute("INSERT INTO effects (name) VALUES ('" + name + "')"))).join();
+    }
+
     static boolean fails(Work work) {
         try {
             work.run();
@@ -128,6 +134,11 @@ public class Handlers {
                 fails(() -> LEDGER.book("undone", true));
                 insert(LEDGER.read());
             }
+            case "thread beside a commit" -> {
+                new TransactionTemplate(new JdbcTransactionManager(SOURCE)).executeWithoutResult(_ -> insertInThread(db, "beside"));
+                fails(() -> LEDGER.book("undone", true));
+                insertInThread(db, "after");
+            }
             case "wrapped connection" -> {
                 var wrapped = new TransactionAwareDataSourceProxy(SOURCE).getConnection();
                 insert(Boolean.toString(EVENTS.cancel(wrapped, "order", 1, "Unknown")));
@@ -169,6 +180,11 @@ public class Handlers {
                 LEDGER.book("undone", false);
                 throw new IllegalStateException("afterwards");
             }
+            case "thread beside a rollback" -> new TransactionTemplate(new JdbcTransactionManager(SOURCE)).executeWithoutResult(inner -> {
+                insert("undone");
+                insertInThread(db, "undone");
+                inner.setRollbackOnly();
+            });
             case "wrapped pool" -> {
                 JdbcClient.create(POOL).sql(UNDONE).update();
                 throw new IllegalStateException("afterwards");

@@ -2,6 +2,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Instant;
+import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.springframework.jdbc.datasource.DataSourceUtils;
@@ -18,6 +19,14 @@ public class Send {
 
     interface Call {
         void run() throws SQLException;
+    }
+
+    record Event(String aggregate, String key, String type, Object payload) {}
+
+    public static class Basket {
+        public double getAverage() {
+            return 0.0 / 0;
+        }
     }
 
     static void send(Connection db, String name) throws SQLException {
@@ -72,7 +81,7 @@ public class Send {
     static void attempt(String name, Call call, String cause) throws SQLException {
         try {
             call.run();
-        } catch (IllegalStateException error) {
+        } catch (IllegalStateException | IllegalArgumentException error) {
             if (!error.getMessage().contains(cause)) throw error;
             System.out.println("refused: " + name);
         }
@@ -92,6 +101,35 @@ public class Send {
         attempt("cancel with spring", () -> events.cancel(SOURCE, "order", "refused", "Kept"), "no transaction");
     }
 
+    static void sendInvalidValues() throws SQLException {
+        var mapper = new JsonMapper();
+        var events = new Events().json(mapper::writeValueAsString, mapper::readValue);
+        var half = "😀".substring(0, 1);
+        var texts = Map.of(
+            "aggregate", new Event(half, "refused", "Sent", null),
+            "key", new Event("order", half, "Sent", null),
+            "type", new Event("order", "refused", half, null),
+            "payload", new Event("order", "refused", "Sent", Map.of("note", half)),
+            "property name", new Event("order", "refused", "Sent", "{\"" + half + "\": 1}"));
+        var numbers = Map.of("NaN", Map.of("total", Double.NaN), "infinity", new float[] {Float.NEGATIVE_INFINITY}, "NaN from a getter", new Basket());
+        try (var db = DriverManager.getConnection(URL)) {
+            db.setAutoCommit(false);
+            for (var entry : texts.entrySet()) {
+                var name = " with invalid Unicode in the " + entry.getKey();
+                var event = entry.getValue();
+                attempt("emit" + name, () -> events.emit(db, event.aggregate(), event.key(), event.type(), event.payload()), "invalid Unicode");
+                attempt("schedule" + name, () -> events.schedule(db, event.aggregate(), event.key(), event.type(), event.payload(), AT), "invalid Unicode");
+            }
+            for (var entry : numbers.entrySet()) {
+                attempt(entry.getKey(), () -> events.emit(db, "order", "refused", "Sent", entry.getValue()), "JSON cannot represent");
+            }
+            db.commit();
+            // These strings are valid, although two of them look like Jackson's numbers.
+            events.emit(db, "order", "😀", "Sent", List.of("NaN", "Infinity", "😀", 0.5));
+            db.rollback();
+        }
+    }
+
     public static void main(String[] arguments) throws SQLException {
         for (var commits : new boolean[] {true, false}) {
             sendWithJdbc(commits);
@@ -101,5 +139,6 @@ public class Send {
         sendOutside(DriverManager.getConnection(URL), "jdbc");
         sendOutside(DataSourceUtils.getConnection(SOURCE), "spring connection");
         sendOutsideWithSpring();
+        sendInvalidValues();
     }
 }

@@ -72,6 +72,47 @@ func sendInvalidValues(tx pgx.Tx) error {
 	return nil
 }
 
+// sendInvalidTexts gives each call a transaction of its own, because PostgreSQL aborts it if it refuses a text.
+func sendInvalidTexts(ctx context.Context, pool *pgxpool.Pool) {
+	var service events.Service
+	half, at := "é"[:1], time.Now().Add(time.Hour)
+	for part, event := range map[string]struct {
+		aggregate, key, eventType string
+		payload                   any
+	}{
+		"aggregate":     {half, "refused", "Sent", nil},
+		"key":           {"order", half, "Sent", nil},
+		"type":          {"order", "refused", half, nil},
+		"payload":       {"order", "refused", "Sent", struct{ Note string }{half}},
+		"property name": {"order", "refused", "Sent", map[string]int{half: 1}},
+	} {
+		report("emit with invalid Unicode in the "+part, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			return service.Emit(ctx, tx, event.aggregate, event.key, event.eventType, event.payload)
+		}), "UTF")
+		report("schedule with invalid Unicode in the "+part, pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
+			return service.Schedule(ctx, tx, event.aggregate, event.key, event.eventType, event.payload, at)
+		}), "UTF")
+	}
+}
+
+// checkOrdinaryValues sends values that encoding/json/v2 would encode differently with its own defaults.
+func checkOrdinaryValues(tx pgx.Tx) error {
+	ctx := context.Background()
+	payload := struct {
+		List  []int
+		Delay time.Duration
+		Count int `json:",omitempty"`
+		Note  string
+	}{Delay: 5, Note: "😀\uFFFD"}
+	must(0, events.Service{}.Emit(ctx, tx, "order", "values", "Sent", payload))
+	var found string
+	must(0, tx.QueryRow(ctx, "SELECT payload::text FROM pillion.outbox WHERE aggregateid = 'values'").Scan(&found))
+	if found != "{\"List\": null, \"Note\": \"😀\uFFFD\", \"Delay\": 5}" {
+		log.Fatal("unexpected payload: ", found)
+	}
+	return errRollback
+}
+
 func main() {
 	// PgBouncer may not keep prepared statements.
 	ctx, url := context.Background(), os.Getenv("DATABASE_URL")+"?default_query_exec_mode=exec"
@@ -100,4 +141,6 @@ func main() {
 	sendOutside(events.SQL(must(database.Conn(ctx))), "database/sql connection")
 	sendOutside(events.SQL(orm.Statement.ConnPool), "gorm")
 	must(0, pgx.BeginFunc(ctx, pool, sendInvalidValues))
+	sendInvalidTexts(ctx, pool)
+	pgx.BeginFunc(ctx, pool, checkOrdinaryValues)
 }

@@ -19,7 +19,15 @@ async function inTransaction(work, { awaitsBegin = true } = {}) {
   const client = await pool.connect();
   const begin = client.query("BEGIN");
   if (awaitsBegin) await begin;
-  await work(client).then(() => client.query("COMMIT")).finally(() => client.release(true));
+  try {
+    await work(client);
+    await client.query("COMMIT");
+  } catch (error) {
+    await client.query("ROLLBACK");
+    throw error;
+  } finally {
+    client.release(true);
+  }
 }
 
 const transactions = {
@@ -79,6 +87,22 @@ for (const checks of [0, 1, 2]) {
 assert.equal((await idleClient.query("SELECT FROM pillion.outbox WHERE aggregateid = 'refused'")).rowCount, 0);
 idleClient.release();
 
+// One branch of Promise.all fails while the other one is about to send. Each delay lets the rollback begin at another point.
+const leaks = new Set();
+for (const [name, transaction] of Object.entries(transactions)) {
+  for (const ticks of [0, 1, 2, 4, 8, 16, 32, 64]) {
+    let sending;
+    const sendLater = async (db) => {
+      for (let tick = 0; tick < ticks; tick++) await undefined;
+      await emit(db, "order", "rolled back", "Sent", {});
+    };
+    await assert.rejects(transaction((db) => Promise.all([(sending = sendLater(db)), Promise.reject(rollback)])), rollback);
+    await Promise.allSettled([sending]);
+    if ((await pool.query("DELETE FROM pillion.outbox WHERE aggregateid = 'rolled back'")).rowCount > 0) leaks.add(name);
+  }
+}
+assert.deepEqual([...leaks], []);
+
 const invalidValues = {
   NaN: NaN,
   infinity: [-Infinity],
@@ -100,16 +124,31 @@ await inTransaction(async (db) => {
   await attempt("object as a key", () => emit(db, "order", { id: 1 }, "Sent", {}), /cannot be a key/);
 });
 
+const half = "😀".slice(0, 1);
+const invalidTexts = {
+  aggregate: [half, "refused", "Sent", {}],
+  key: ["order", half, "Sent", {}],
+  type: ["order", "refused", half, {}],
+  payload: ["order", "refused", "Sent", { note: half }],
+  "property name": ["order", "refused", "Sent", { [half]: 1 }],
+};
+await inTransaction(async (db) => {
+  for (const [part, event] of Object.entries(invalidTexts)) {
+    await attempt(`emit with invalid Unicode in the ${part}`, () => emit(db, ...event), /invalid Unicode/);
+    await attempt(`schedule with invalid Unicode in the ${part}`, () => schedule(db, ...event, "1 hour"), /invalid Unicode/);
+  }
+});
+
 class Line {
   price = { toJSON: () => "9.90" };
   describe = () => "a method";
 }
-const ordinaryValues = { at: new Date(0), count: 2n ** 64n, line: new Line(), list: [null, 0.5], absent: undefined, map: Object.create(null) };
+const ordinaryValues = { at: new Date(0), count: 2n ** 64n, line: new Line(), list: [null, 0.5, "😀"], absent: undefined, map: Object.create(null) };
 const checkOrdinaryValues = async (db) => {
   await emit(db, "order", "values", "Sent", ordinaryValues);
   await emit(db, "order", "values", "Sent", undefined);
   const { rows } = await db.query("SELECT payload FROM pillion.outbox WHERE aggregateid = 'values' ORDER BY seq");
-  const payload = { at: "1970-01-01T00:00:00.000Z", count: "18446744073709551616", line: { price: "9.90" }, list: [null, 0.5], map: {} };
+  const payload = { at: "1970-01-01T00:00:00.000Z", count: "18446744073709551616", line: { price: "9.90" }, list: [null, 0.5, "😀"], map: {} };
   assert.deepEqual(rows, [{ payload }, { payload: null }]);
   throw rollback;
 };

@@ -14,6 +14,8 @@ import (
 	"encoding"
 	"encoding/binary"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -264,7 +266,8 @@ func encodeEvent(key, payload any) (text, encoded string, err error) {
 	if text, err = keyText(key); err != nil {
 		return "", "", err
 	}
-	data, err := json.Marshal(payload)
+	// This is json.Marshal, except that invalid UTF-8 is an error instead of becoming U+FFFD. PostgreSQL checks the other texts.
+	data, err := jsonv2.Marshal(payload, json.DefaultOptionsV1(), jsontext.AllowInvalidUTF8(false))
 	return text, string(data), err
 }
 

@@ -42,6 +42,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Date;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Locale;
@@ -55,6 +56,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
@@ -212,6 +214,7 @@ public final class Events {
      * becomes text, so 42 and "42" are the same key. A String payload is JSON text, and any other needs {@link #json}.
      *
      * @throws IllegalStateException if the connection is outside a transaction
+     * @throws IllegalArgumentException if a text has half of a surrogate pair, or the payload has NaN or an infinity
      */
     public void emit(Connection db, String aggregate, Object key, String type, Object payload) throws SQLException {
         var sql = "SELECT " + schema + ".emit(?, ?, ?, ?::jsonb, ?)";
@@ -1056,6 +1059,9 @@ public final class Events {
         /** The way in which an inner transaction has begun. One of JDBC that is still open commits with the event. */
         private enum Origin { SQL, JDBC }
 
+        /** {@code threads} has each thread that has used the connection since the inner transaction began. */
+        private record Savepoint(Origin origin, Set<Thread> threads) {}
+
         private final Session session;
         private final Duration timeLimit;
         private final Deadline deadline;
@@ -1067,7 +1073,9 @@ public final class Events {
         private final ReentrantLock calls = new ReentrantLock();
         private final Set<Statement> openStatements = Collections.newSetFromMap(new IdentityHashMap<>(2));
         /** The open inner transactions. The savepoint of each is named after its index. */
-        private final List<Origin> savepoints = new ArrayList<>();
+        private final List<Savepoint> savepoints = new ArrayList<>();
+        /** Whether the rollback of an inner transaction has also undone statements of another thread. */
+        private boolean hasUndoneOthers;
         private boolean isAutoCommit = true;
         private Connection lent;
 
@@ -1128,7 +1136,10 @@ public final class Events {
                 // A pool would keep them until its connection is closed.
                 openStatements.forEach(Events::closeQuietly);
                 if (!session.isInTransaction()) return ENDED;
-                if (savepoints.contains(Origin.SQL)) return "the handler returned before an inner transaction had ended. Commit it or roll it back";
+                if (indexOf(Origin.SQL) >= 0) return "the handler returned before an inner transaction had ended. Commit it or roll it back";
+                if (hasUndoneOthers) {
+                    return "an inner transaction has rolled back while other statements of the handler ran beside it. Run them in its thread, or after it";
+                }
                 return isOverdue() ? overdueReason() : null;
             } finally {
                 calls.unlock();
@@ -1157,17 +1168,23 @@ public final class Events {
             if (violation.get() != null) throw violation.get();
             // The handler has ended its transaction in a way that was not recognized.
             if (!session.isInTransaction()) throw violate(ENDED);
+            for (var savepoint : savepoints) savepoint.threads().add(Thread.currentThread());
+        }
+
+        /** Returns the index of the outermost open inner transaction with this origin, or -1. */
+        private int indexOf(Origin origin) {
+            return savepoints.stream().map(Savepoint::origin).toList().indexOf(origin);
         }
 
         /** Without auto-commit, the first statement after each commit or rollback begins a transaction. */
         private void beginImplicitly() throws SQLException {
-            if (!isAutoCommit && !savepoints.contains(Origin.JDBC)) begin(Origin.JDBC, "");
+            if (!isAutoCommit && indexOf(Origin.JDBC) < 0) begin(Origin.JDBC, "");
         }
 
         private void begin(Origin origin, String modes) throws SQLException {
             // PostgreSQL refuses an isolation level that differs from the attempt's.
             control("SAVEPOINT pillion_" + savepoints.size() + (modes.isEmpty() ? "" : "; SET TRANSACTION " + modes));
-            savepoints.add(origin);
+            savepoints.add(new Savepoint(origin, new HashSet<>(Set.of(Thread.currentThread()))));
         }
 
         /** Ends the inner transaction at this index, and those inside it. */
@@ -1175,6 +1192,8 @@ public final class Events {
             admit();
             if (index < 0 && isAutoCommit) throw violate(ENDED + ". For an inner transaction, call setAutoCommit(false) or send BEGIN first");
             if (index < 0) return;
+            // This is no violation, because the handler may be passing on an error or an outcome of its own.
+            hasUndoneOthers |= !commits && savepoints.get(index).threads().size() > 1;
             savepoints.subList(index, savepoints.size()).clear();
             control((commits ? "" : "ROLLBACK TO pillion_" + index + "; ") + "RELEASE pillion_" + index);
         }
@@ -1190,7 +1209,7 @@ public final class Events {
 
         private void setAutoCommit(boolean isOn) throws SQLException {
             // Spring restores the mode after a failure too, and would log a second error.
-            if (isOn && !isAutoCommit && violation.get() == null) end(savepoints.indexOf(Origin.JDBC), true);
+            if (isOn && !isAutoCommit && violation.get() == null) end(indexOf(Origin.JDBC), true);
             isAutoCommit = isOn;
         }
 
@@ -1272,10 +1291,10 @@ public final class Events {
                         return isAutoCommit;
                     }
                     case "setAutoCommit" -> setAutoCommit((boolean) arguments[0]);
-                    case "commit" -> end(isAutoCommit ? savepoints.size() - 1 : savepoints.indexOf(Origin.JDBC), true);
+                    case "commit" -> end(isAutoCommit ? savepoints.size() - 1 : indexOf(Origin.JDBC), true);
                     case "rollback" -> {
                         if (arguments != null) return runStatement(method, arguments);
-                        end(isAutoCommit ? savepoints.size() - 1 : savepoints.indexOf(Origin.JDBC), false);
+                        end(isAutoCommit ? savepoints.size() - 1 : indexOf(Origin.JDBC), false);
                     }
                     case "setSavepoint", "releaseSavepoint", "setSchema" -> {
                         return runStatement(method, arguments);
@@ -1522,6 +1541,41 @@ public final class Events {
         }
     }
 
+    /** Jackson writes NaN and the infinities as strings by default. It is called by reflection, so that Jackson is optional. */
+    private static final class Jackson {
+        /** The interfaces of a value that writes itself, in Jackson 3 and in Jackson 2. */
+        private static final Class<?> VERSION_3 = Spring.find("tools.jackson.databind.JacksonSerializable");
+        private static final Class<?> VERSION_2 = Spring.find("com.fasterxml.jackson.databind.JsonSerializable");
+
+        /**
+         * The JSON text cannot distinguish such a number from a string with the same letters. If it has those letters, the
+         * service's mapper therefore gets a probe, which writes the payload again as tokens that keep their types.
+         */
+        static boolean hasQuotedNonFiniteNumber(JsonWriter writer, Object payload, String json) {
+            if (json == null || !json.contains("\"NaN\"") && !json.contains("Infinity\"")) return false;
+            var isFound = new AtomicBoolean();
+            var interfaces = Stream.of(VERSION_3, VERSION_2).filter(Objects::nonNull).toArray(Class<?>[]::new);
+            var probe = Proxy.newProxyInstance(Events.class.getClassLoader(), interfaces, (_, method, arguments) -> {
+                if (method.getDeclaringClass() == Object.class) return invoke(method, payload, arguments);
+                var context = arguments[1];
+                var tokens = call(context, "bufferForValueConversion");
+                if (method.getDeclaringClass() == VERSION_3) call(context, "writeValue", tokens, payload);
+                else call(context, "defaultSerializeValue", payload, tokens);
+                for (var parser = call(tokens, "asParser"); call(parser, "nextToken") != null; ) {
+                    // This method also reports the infinities.
+                    if ((boolean) call(parser, "isNaN")) isFound.set(true);
+                }
+                return call(arguments[0], "writeNull");
+            });
+            try {
+                if (interfaces.length > 0) writer.write(probe);
+            } catch (Exception error) {
+                LOG.log(Level.DEBUG, "cannot check a payload's numbers, because the mapper is not Jackson 2.13 or later", error);
+            }
+            return isFound.get();
+        }
+    }
+
     private record MethodKey(Class<?> type, String name, int parameterCount) {}
 
     private static final Map<MethodKey, Method> METHODS = new ConcurrentHashMap<>();
@@ -1649,6 +1703,13 @@ public final class Events {
      * the server decides: a transaction's id outlasts its statement only inside one.
      */
     private static List<String[]> send(Connection db, String sql, Object... parameters) throws SQLException {
+        for (var parameter : parameters) {
+            // The driver would send a question mark instead.
+            if (parameter instanceof String text && !StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
+                throw new IllegalArgumentException("the event's aggregate, key, type or payload has half of a surrogate pair, "
+                    + "which is invalid Unicode. Cut a text only between code points");
+            }
+        }
         if (!isLent(db) && db.getAutoCommit()) {
             query(db, "SELECT pg_current_xact_id()");
             if (query(db, "SELECT 1 WHERE pg_current_xact_id_if_assigned() IS NOT NULL").isEmpty()) {
@@ -1691,11 +1752,17 @@ public final class Events {
     }
 
     private String jsonText(Object payload) {
+        if (payload == null || payload instanceof String) return (String) payload;
+        String json;
         try {
-            return payload == null || payload instanceof String ? (String) payload : writer.write(payload);
+            json = writer.write(payload);
         } catch (Exception error) {
             throw new IllegalArgumentException("cannot convert a payload of " + payload.getClass() + " to JSON", error);
         }
+        if (Jackson.hasQuotedNonFiniteNumber(writer, payload, json)) {
+            throw new IllegalArgumentException("the payload has NaN or an infinity, which JSON cannot represent. Convert it to null or a string");
+        }
+        return json;
     }
 
     private static String writeWithoutMapper(Object payload) {
