@@ -94,7 +94,7 @@ const steps = {
     await library.store(db, ["handler", due, due, "paid", { total: 30 }]);
   },
   send: (db, _, event) =>
-    emit(db, "invoice", 42, "Sent", { id: "00000000-0000-0000-0000-000000000007", total: 9.9, at: event.sentAt, count: 1n, cut: "😀"[0] }),
+    emit(db, "invoice", 42, "Sent", { id: "00000000-0000-0000-0000-000000000007", total: 9.9, at: event.sentAt, count: 1n }),
   async remind(db, _, { key }) {
     await schedule(db, "reminder", key, "Kept", { a: 1 }, new Date(Date.now() + 3_600_000), { newTrace: true });
     await schedule(db, "reminder", key, "Cancelled", {}, "1 hour");
