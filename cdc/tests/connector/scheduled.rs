@@ -67,6 +67,11 @@ async fn count(client: &Client, rows: &str) -> Result<i64> {
     Ok(client.query_one(&format!("select count(*) from {rows}"), &[]).await?.get(0))
 }
 
+/// PostgreSQL streams a commit before other sessions can see it, so a published row may not be counted at once.
+async fn until_count(client: &Client, rows: &str, expected: i64) -> Result<()> {
+    until_true(client, &format!("select count(*) = {expected} from {rows}")).await
+}
+
 async fn until_status(status: &Status, condition: impl Fn(&ScheduleStatus) -> bool) -> ScheduleStatus {
     for _ in 0..6000 {
         if let Some(found) = status.schedule_status().filter(&condition) {
@@ -199,11 +204,8 @@ async fn the_outbox_assigns_its_own_times_and_ids_under_any_column_names() -> Re
         let status =
             until_status(&scene.running.status, |now| now.failed == 1 && scene.recorder.events().len() == 1).await;
         assert_eq!((&*status.failures[0].0, scene.recorder.events()[0].value.as_deref()), ("2", Some(&b"7"[..])));
-        assert_eq!(
-            count(&scene.client, "outbox where now() - (created_at at time zone 'UTC') between '0' and '1 hour'")
-                .await?,
-            1
-        );
+        let recent = "outbox where now() - (created_at at time zone 'UTC') between '0' and '1 hour'";
+        until_count(&scene.client, recent, 1).await?;
     }
     Ok(())
 }
@@ -219,7 +221,7 @@ async fn a_connector_does_not_release_the_events_of_another_outbox() -> Result<(
     until_blocked(&second.status, "holds events for public.outbox").await;
     let _first = start(with(config(&scene.server), &[("table.include.list", "first,outbox")]), &scene.recorder);
     scene.recorder.until_id(&id(1)).await;
-    assert_eq!(count(&scene.client, "outbox").await?, 1);
+    until_count(&scene.client, "outbox", 1).await?;
     Ok(())
 }
 

@@ -127,8 +127,7 @@ async fn events_follow_a_renamed_outbox_also_after_a_restart() -> Result<()> {
     scene.client.batch_execute(&due(3)).await?;
     let _running = start(with(config(&scene.server), &[("table.include.list", "events")]), &scene.recorder);
     scene.recorder.until_id(&id(3)).await;
-    assert_eq!(count(&scene.client, "events").await?, 3);
-    Ok(())
+    until_count(&scene.client, "events", 3).await
 }
 
 #[tokio::test]
@@ -149,7 +148,7 @@ async fn columns_with_reserved_names_are_copied_and_times_without_a_default_are_
     scene.until_published(1).await;
     let released = "outbox where (seq, error) = (7, 'late') and created_at at time zone 'UTC' = polled
         and now() - polled < '1 hour' and abs(ms / 1000 - extract(epoch from polled)) < 2";
-    assert_eq!(count(&scene.client, released).await?, 1);
+    until_count(&scene.client, released, 1).await?;
     Ok(())
 }
 
