@@ -4,7 +4,7 @@
 #
 #   docker build -t pillion .                      the broker and the connector, one binary
 #   docker build -t pillion-saga --target saga .   the example's services; the argument names one
-#   docker build -t localhost/pillion-testcontainers:0.5.0 --target testcontainers .    a broker for tests
+#   docker build -t localhost/pillion-testcontainers:0.6.0 --target testcontainers .    a broker for tests
 #   docker build --target binaries --output DIR .  no image, only the programs `pillion` and `shop`
 #
 # Add `--build-context programs=DIR` to take `pillion`, or `shop` for the example, from DIR instead of compiling.

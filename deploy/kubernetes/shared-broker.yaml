@@ -89,7 +89,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: broker
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           args: [broker]
           # With this Secret, pillion takes backups, and a lost volume restores itself:
           #   kubectl create secret generic pillion-broker-backup --from-literal=PILLION_BACKUP_URL=s3://BUCKET/pillion-broker \
@@ -194,7 +194,7 @@ spec:
       containers:
         # Add --system-id to keep connectors of different PostgreSQL servers out of each other's progress topics.
         - name: order-connector
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           args: [acl, grant, order-connector, --connector, --event-topic=outbox.event.order, --consume=outbox.event.order, --dead-letters=outbox.dead-letter, --retry, --timeout=2m]
           env: &admin
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
@@ -212,19 +212,19 @@ spec:
           volumeMounts: &ca
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
         - name: payment-connector
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           args: [acl, grant, payment-connector, --connector, --event-topic=outbox.event.payment, --consume=outbox.event.payment, --dead-letters=outbox.dead-letter, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: order
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           args: [acl, grant, order, --consume=outbox.event.payment, --group=order, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: payment
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           args: [acl, grant, payment, --consume=outbox.event.order, --group=payment, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
@@ -256,7 +256,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           restartPolicy: Always
           args: [cdc]
           env:
@@ -361,7 +361,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           restartPolicy: Always
           args: [cdc]
           env:

@@ -59,7 +59,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: pillion
-          image: pillion:0.5.0
+          image: pillion:0.6.0
           restartPolicy: Always
           args: [run]
           # With this Secret, pillion takes backups, and a lost volume restores itself:
@@ -127,7 +127,7 @@ spec:
             - { name: pgpass, mountPath: /etc/pillion-postgres, readOnly: true }
       containers:
         - name: order
-          image: pillion-saga:0.5.0
+          image: pillion-saga:0.6.0
           args: [order]
           env:
             - name: DATABASE_URL

@@ -1,6 +1,6 @@
 # Sets every value of the chart except `config`, for a replica set with TLS and SCRAM.
 replicas: 3
-image: { repository: registry.example.com/pillion, tag: "0.5.0" }
+image: { repository: registry.example.com/pillion, tag: "0.6.0" }
 imagePullSecrets: [{ name: registry }]
 cluster: { secret: databases, key: pillion }
 connectors:

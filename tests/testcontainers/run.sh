@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../.."
 name=pillion-testcontainers-test-$$
 work=$(mktemp -d)
 # Some modules compare the tag with Confluent's versions, and use KRaft only with a high one.
-export IMAGE=localhost/$name:0.5.0 KRAFT_IMAGE=localhost/$name:8.0.0 NETWORK=$name CHECK=$work/check.sh
+export IMAGE=localhost/$name:0.6.0 KRAFT_IMAGE=localhost/$name:8.0.0 NETWORK=$name CHECK=$work/check.sh
 export TESTCONTAINERS_RYUK_DISABLED=true TESTCONTAINERS_CHECKS_DISABLE=true
 export TESTCONTAINERS_HOST_OVERRIDE=127.0.0.1 TESTCONTAINERS_CONNECTION_MODE=docker_host
 
