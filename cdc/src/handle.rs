@@ -1,6 +1,9 @@
 //! A connector as its tasks and its observers share it.
 
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use tokio::sync::Notify;
 
 use crate::config::ConnectorConfig;
 use crate::postgres::Leadership;
@@ -17,6 +20,8 @@ pub struct Connector {
     pub status: Status,
     /// Set while it runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
+    /// Notified when a lock has kept its tables from getting their [safeguards](crate::setup::safeguards).
+    pub(crate) safeguards_blocked: Arc<Notify>,
 }
 
 impl Connector {
@@ -27,7 +32,7 @@ impl Connector {
 
     /// A connector that reports to an existing status.
     pub fn with_status(config: ConnectorConfig, status: Status) -> Self {
-        Self { config, status, leadership: None }
+        Self { config, status, leadership: None, safeguards_blocked: Arc::default() }
     }
 }
 

@@ -37,6 +37,7 @@ use crate::config::SourceMode;
 use crate::handle::Connector;
 use crate::publish::{Cluster, KafkaCluster};
 use crate::schedule;
+use crate::setup::safeguards;
 use crate::source::polling::PollingSource;
 use crate::source::replication::PostgresSource;
 use crate::source::snapshot::SnapshotSource;
@@ -96,6 +97,19 @@ impl Connector {
     /// [`run_with`](Self::run_with), without releasing scheduled events.
     async fn publish<C: Cluster>(self, cluster: C, cancelled: CancellationToken) -> Result<(), ConnectorError> {
         self.validate().map_err(ConnectorError::Config)?;
+        let connector = self.clone();
+        tokio::select! {
+            biased;
+            outcome = Box::pin(self.publish_from_source(cluster, cancelled)) => outcome,
+            never = Box::pin(safeguards::retry(&connector)) => match never {},
+        }
+    }
+
+    async fn publish_from_source<C: Cluster>(
+        self,
+        cluster: C,
+        cancelled: CancellationToken,
+    ) -> Result<(), ConnectorError> {
         if self.capture.is_enabled() {
             let source = PostgresSource::new(&self);
             return run::run(self, source, &cluster, cancelled).await;

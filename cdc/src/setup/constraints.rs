@@ -28,20 +28,8 @@ pub(super) fn steps(config: &ConnectorConfig, outboxes: &[TableName]) -> Vec<Ste
     own_tables(config, outboxes).map(step).collect()
 }
 
-/// Brings the constraints in line with the settings of a starting connector. The connector works without them.
-pub(crate) async fn update(control: &Control, config: &ConnectorConfig) {
-    if config.capture.is_enabled() || !control.is_writable() {
-        return;
-    }
-    for table in own_tables(config, &config.tables) {
-        if let Err(error) = update_table(control, config, table).await {
-            let advice = super::setup_advice(config);
-            tracing::warn!(%table, reason = error.safe_message(), "the limits on events were not updated. {advice}");
-        }
-    }
-}
-
-async fn update_table(control: &Control, config: &ConnectorConfig, table: &TableName) -> Result<(), ControlError> {
+/// Brings a table's constraints in line with the settings.
+pub(super) async fn update(control: &Control, config: &ConnectorConfig, table: &TableName) -> Result<(), ControlError> {
     let query =
         "SELECT ARRAY(SELECT conname::text FROM pg_constraint WHERE conrelid = c.oid AND starts_with(conname, $3))
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname = $2";
@@ -55,7 +43,10 @@ async fn update_table(control: &Control, config: &ConnectorConfig, table: &Table
     run_once(control, &ALTER_TABLE, &statement(config, table)).await
 }
 
-fn own_tables<'a>(config: &'a ConnectorConfig, outboxes: &'a [TableName]) -> impl Iterator<Item = &'a TableName> {
+pub(super) fn own_tables<'a>(
+    config: &'a ConnectorConfig,
+    outboxes: &'a [TableName],
+) -> impl Iterator<Item = &'a TableName> {
     let outboxes = outboxes.iter().filter(|table| is_managed_schema(&table.schema) && !table.is_pattern());
     outboxes.chain(&config.schedule.table)
 }

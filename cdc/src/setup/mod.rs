@@ -4,7 +4,7 @@
 //! uses the replication login, and every other one the login of `postgres.url`.
 
 mod capture;
-pub(crate) mod constraints;
+mod constraints;
 pub(crate) mod decisions;
 mod inspection;
 pub(crate) mod migration;
@@ -16,6 +16,7 @@ pub(crate) mod ownership;
 pub(crate) mod partitions;
 pub(crate) mod publication;
 pub(crate) mod roles;
+pub(crate) mod safeguards;
 pub mod scheduled;
 pub mod schemas;
 pub(crate) mod sending;

@@ -7,7 +7,6 @@
 
 use super::schemas::is_managed_schema;
 use super::step::run_once;
-use crate::config::ConnectorConfig;
 use crate::postgres::profile::ALTER_TABLE;
 use crate::postgres::quoting::{do_block, identifier, literal};
 use crate::postgres::{Control, ControlError, TableName};
@@ -24,19 +23,6 @@ pub(crate) fn expression() -> String {
 /// The qualified name of the trigger's function, if the table is pillion's own.
 pub(crate) fn function(table: &TableName) -> Option<String> {
     is_managed_schema(&table.schema).then(|| format!("{}.{TRIGGER}", identifier(&table.schema)))
-}
-
-/// Installs the trigger on the outboxes of an earlier release. The connector works without it.
-pub(crate) async fn install(control: &Control, config: &ConnectorConfig) {
-    if config.capture.is_enabled() || !control.is_writable() {
-        return;
-    }
-    for table in config.tables.iter().filter(|table| !table.is_pattern()) {
-        if let Err(error) = install_on(control, table).await {
-            let advice = super::setup_advice(config);
-            tracing::warn!(%table, reason = error.safe_message(), "the trigger for updated rows was not installed. {advice}");
-        }
-    }
 }
 
 /// The statement that installs the trigger, if the table is pillion's own.
@@ -71,7 +57,8 @@ END",
     Some(format!("{comment}\n{}", do_block(&body)))
 }
 
-async fn install_on(control: &Control, table: &TableName) -> Result<(), ControlError> {
+/// Installs the trigger on the outbox of an earlier release.
+pub(super) async fn install(control: &Control, table: &TableName) -> Result<(), ControlError> {
     let Some(statement) = statement(table) else { return Ok(()) };
     if control.client().query_opt(&needs_trigger(table), &[]).await?.is_some() {
         run_once(control, &ALTER_TABLE, &statement).await?;

@@ -209,7 +209,7 @@ pub(super) async fn run_once(control: &Control, profile: &Profile, statement: &s
     Ok(control.client().batch_execute(&format!("{profile} {}", locked(statement))).await?)
 }
 
-fn is_lock_conflict(error: &ControlError) -> bool {
+pub(super) fn is_lock_conflict(error: &ControlError) -> bool {
     error
         .sql_state()
         .is_some_and(|state| [SqlState::LOCK_NOT_AVAILABLE, SqlState::T_R_DEADLOCK_DETECTED].contains(state))

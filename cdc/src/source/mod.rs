@@ -24,13 +24,14 @@ use tokio::sync::watch;
 
 use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
 use crate::config::ConnectorConfig;
+use crate::handle::Connector;
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{Control, ControlError, Lsn, PostgresUrl, ServerIdentity};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
 use crate::setup::own_schema::{self, MigrationError};
-use crate::setup::{constraints, original_xmin};
+use crate::setup::safeguards;
 
 pub(crate) use crate::postgres::walsender::ReplicationEvent;
 
@@ -257,12 +258,11 @@ fn of_failures(config: &ConnectorConfig, failures: Vec<CheckFailure>, has_slot: 
 }
 
 /// Brings pillion's own SQL beside the outbox to this version's revision.
-async fn migrate(control: &Control, config: &ConnectorConfig) -> Result<(), ReplicationError> {
-    own_schema::migrate(control, config).await.map_err(|error| match error {
+async fn migrate(control: &Control, connector: &Connector) -> Result<(), ReplicationError> {
+    own_schema::migrate(control, connector).await.map_err(|error| match error {
         MigrationError::Postgres(error) => of_control(error),
         MigrationError::Refused(reason) => ReplicationError::Halted(reason),
     })?;
-    constraints::update(control, config).await;
-    original_xmin::install(control, config).await;
+    safeguards::install(control, connector).await;
     Ok(())
 }
