@@ -6,7 +6,7 @@ use super::{RepublishError, RepublishFrom};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError, Lsn};
-use crate::source::stored::{Chronology, Order, RowTime, Start, Table};
+use crate::source::stored::{Chronology, Order, RowTime, Start, Table, TransactionIds, inserting_transactions};
 
 /// The order in which one transaction wrote its rows: by statement, for a later one may fill space that vacuum has freed.
 const WITHIN_TRANSACTION: &str = "t.cmin::text::int8, t.tableoid, t.ctid";
@@ -69,7 +69,8 @@ pub(super) async fn selection(
     config: &ConnectorConfig,
     from: &RepublishFrom,
 ) -> Result<Selection, RepublishError> {
-    let (table, filter) = (table.name(), &table.filter);
+    let ids = inserting_transactions(client, table).await?;
+    let (table, filter, xid) = (table.name(), &table.filter, ids.xid());
     let chronology = Chronology::read(client, table, &config.router).await?;
     let has_commit_times = chronology.has_commit_times();
     let row_time = chronology.event_time();
@@ -77,23 +78,28 @@ pub(super) async fn selection(
     if let RepublishFrom::Lsn(_) = from {
         // Positions need no times; a record's timestamp is then that of its being published again.
         let time = row_time.map_or_else(|_| "now()".to_owned(), |time| time.expression);
+        // An update replaces a row's command id too. The subquery has no `xmin`, which would be ambiguous.
+        let identity = chronology.identity().filter(|_| matches!(ids, TransactionIds::Original { .. }));
+        let within = identity.map_or_else(|| WITHIN_TRANSACTION.to_owned(), |column| column.quoted());
         return Ok(Selection {
-            rows: format!("{name} t join pillion_commits c on pillion_xid = t.xmin where {filter}"),
-            order: format!("pillion_commit_lsn, {WITHIN_TRANSACTION}"),
+            rows: format!("{name} t join (table pillion_commits) c on pillion_xid = {xid} where {filter}"),
+            order: format!("pillion_commit_lsn, {within}"),
             order_name: "commit",
             time,
             is_doubtful: false,
         });
     }
     let RowTime { expression: time, .. } = row_time?;
-    let commit_time = "coalesce(pg_xact_commit_timestamp(t.xmin), '-infinity')";
-    let moment = |time: &str| if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() };
+    let moment = |xid: &str, time: &str| {
+        let commit_time = format!("coalesce(pg_xact_commit_timestamp({xid}), '-infinity')");
+        if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() }
+    };
     let holder = match from {
-        RepublishFrom::Id(id) => Some(holder(client, tables, config, id).await?.name()),
+        RepublishFrom::Id(id) => Some(holder(client, tables, config, id).await?),
         _ => None,
     };
     let start = match from {
-        RepublishFrom::Id(id) if holder == Some(table) => {
+        RepublishFrom::Id(id) if holder.map(Table::name) == Some(table) => {
             Some(Start { id_column: &config.router.event_id, id, committed_ms: None })
         }
         _ => None,
@@ -107,7 +113,7 @@ pub(super) async fn selection(
         None => (time.clone(), "the time they were written"),
     };
     let order_name = if has_commit_times { "commit time" } else { written_name };
-    let order = format!("{}, t.xmin::text::int8, {WITHIN_TRANSACTION}", moment(&written));
+    let order = format!("{}, {xid}::text::int8, {WITHIN_TRANSACTION}", moment(&xid, &written));
 
     let condition = match (from, holder) {
         (RepublishFrom::Time(at), _) => format!("{time} >= {}::timestamptz", literal(at)),
@@ -115,10 +121,11 @@ pub(super) async fn selection(
             let (id_column, id) = (identifier(&config.router.event_id), literal(id));
             let event = format!("{} t where t.{id_column}::text = {id} limit 1", holder.quoted());
             let follows = |own: &str, of_event: &str| format!("({own}) >= (select {of_event} from {event})");
-            if holder != table {
+            if holder.name() != table {
                 // The other tables begin at the event's moment.
-                let of_holder = Chronology::read(client, holder, &config.router).await?.event_time()?;
-                follows(&moment(&time), &moment(&of_holder.expression))
+                let of_holder = Chronology::read(client, holder.name(), &config.router).await?.event_time()?;
+                let holders_xid = inserting_transactions(client, holder).await?.xid();
+                follows(&moment(&xid, &time), &moment(&holders_xid, &of_holder.expression))
             } else if let Some(identity) = chronology.identity().filter(|_| is_doubtful) {
                 let number = chronology.row_number(identity);
                 let written = chronology.write_time()?;

@@ -13,8 +13,8 @@ use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, ControlError};
 use crate::progress::anchor::{Witness, Witnesses};
 use crate::source::stored::{
-    self, COMMIT_TIME, Chronology, Order, Rows, Start, Table, TableReader, TransactionIds, count_updates,
-    has_recorded_updates, limit_row, mark_withheld, widen,
+    self, COMMIT_TIME, Chronology, NEXT_TRANSACTION, Order, Rows, Start, Table, TableReader, TransactionIds,
+    count_updates, has_recorded_updates, limit_row, mark_withheld, widen,
 };
 
 const FETCH_ROWS: u32 = 4096;
@@ -73,9 +73,8 @@ impl<'a> Outbox<'a> {
         for table in &tables {
             chronologies.push(Chronology::read(client, table.name(), &connector.router).await?);
         }
-        let now = "select x::text::int8 + age(x::xid), ceil(1000 * extract(epoch from clock_timestamp()))::int8
-            from pg_snapshot_xmax(pg_current_snapshot()) x";
-        let now = client.query_one(now, &[]).await?;
+        let now = format!("select {NEXT_TRANSACTION}, ceil(1000 * extract(epoch from clock_timestamp()))::int8");
+        let now = client.query_one(&now, &[]).await?;
         let (next_xid, now_ms) = (now.try_get::<_, i64>(0)?.unsigned_abs(), now.try_get(1)?);
         Ok(Self { client, config: connector, tables, chronologies, next_xid, now_ms })
     }

@@ -21,8 +21,8 @@ pub(crate) use chronology::{COMMIT_TIME, Chronology, Order, RowTime, Start};
 pub(crate) use oversized::mark_withheld;
 pub(crate) use rows::{Rows, limit_row};
 pub(crate) use table::{Table, TableError, TableReader};
-pub(crate) use transaction_id::{TransactionIds, parse_snapshot, widen};
-pub(crate) use updates::{count_updates, has_recorded_updates};
+pub(crate) use transaction_id::{NEXT_TRANSACTION, TransactionIds, parse_snapshot, widen};
+pub(crate) use updates::{count_updates, has_recorded_updates, inserting_transactions};
 
 /// The statements that open a transaction to read in: one snapshot for all of it, that of another session if its name
 /// (`pg_export_snapshot`, CREATE_REPLICATION_SLOT) is given, and values printed as the stream's are, whatever the role

@@ -11,6 +11,9 @@ use crate::setup::original_xmin;
 
 /// Ids below are not transactions': rows with one of them are older than all others (`access/transam.h`).
 const FIRST_NORMAL: u32 = 3;
+/// SQL of type `int8` for the id that the next transaction will get.
+pub(crate) const NEXT_TRANSACTION: &str =
+    "(select x::text::int8 + age(x::xid) from pg_snapshot_xmax(pg_current_snapshot()) x)";
 
 /// How a table tells the transaction ids of its rows.
 #[derive(Debug, Clone, PartialEq, Eq)]

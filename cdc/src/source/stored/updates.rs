@@ -1,6 +1,6 @@
 //! The updates of outbox rows, which replace their transaction ids and commit times.
 
-use super::TransactionIds;
+use super::{NEXT_TRANSACTION, Table, TransactionIds};
 use crate::catalog::{OutboxTable, rewrites_query};
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError};
@@ -40,4 +40,20 @@ pub(crate) async fn has_recorded_updates(
     let members = array(table.members.iter().map(|member| member.oid));
     let leaves = array(table.leaves().map(|leaf| leaf.oid));
     Ok(client.query_one(&query, &[&members, &leaves]).await?.try_get(0)?)
+}
+
+/// The ids of the transactions that inserted the rows, if all of those that the table has recorded are still valid. Otherwise
+/// an updated row has the id of its last update.
+pub(crate) async fn inserting_transactions(client: &Client, table: &Table) -> Result<TransactionIds, ControlError> {
+    let next = client.query_one(&format!("select {NEXT_TRANSACTION}"), &[]).await?.try_get::<_, i64>(0)?.unsigned_abs();
+    if table.catalog.attribute(COLUMN).is_some() {
+        let original = TransactionIds::Original { next };
+        let query = format!("select min({}) from {} where {COLUMN} is not null", original.value(), table.quoted());
+        if let Some(oldest) = client.query_one(&query, &[]).await?.try_get::<_, Option<i64>>(0)?
+            && has_recorded_updates(client, &table.catalog, oldest.unsigned_abs(), next).await?
+        {
+            return Ok(original);
+        }
+    }
+    Ok(TransactionIds::Xmin { next })
 }

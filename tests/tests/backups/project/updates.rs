@@ -4,7 +4,7 @@ use anyhow::Result;
 use pillion_test_kit::wait_for;
 
 use super::{DEAD_LETTERS, INSERT, Project, new_server, until_healthy, until_problems};
-use crate::scene::{EVENTS, until};
+use crate::scene::{EVENTS, consume, until};
 
 const COMMIT_TIMES: &str = "track_commit_timestamp=on";
 const CREATE_OUTBOX: &str = "CREATE SCHEMA pillion; CREATE TABLE pillion.outbox (
@@ -120,6 +120,49 @@ async fn a_start_gives_the_trigger_to_the_outbox_of_an_earlier_release() -> Resu
     project.assert_delivered(&running, 4).await?;
     assert!(!running.log().contains("pillion_original_xmin"), "{}", running.log());
     until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outbox_that_is_locked_at_the_start_gets_its_trigger_and_its_limits_later() -> Result<()> {
+    let project = Project::hosted("").await?;
+    project.execute("DROP FUNCTION pillion.pillion_keep_original_xmin CASCADE").await?;
+    let dump = project.orders().await?;
+    dump.batch_execute("BEGIN; LOCK pillion.outbox IN ACCESS SHARE MODE").await?;
+    let running = project.command("run --set max.event.bytes=2000000").start().await?;
+    running.until_ready().await?;
+    project.send(1..=1).await?;
+    project.assert_delivered(&running, 1).await?;
+    dump.batch_execute("COMMIT").await?;
+
+    let are_installed = "SELECT EXISTS (SELECT FROM pg_trigger WHERE tgname = 'pillion_keep_original_xmin')
+        AND EXISTS (SELECT FROM pg_constraint WHERE conrelid = 'pillion.outbox'::regclass AND conname ~ '2000000')";
+    until(&dump, are_installed).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn updated_rows_keep_their_place_when_they_are_republished() -> Result<()> {
+    let project = Project::new(COMMIT_TIMES, "").await?;
+    project.stop(project.run_with_history().await?).await?;
+    let orders = project.orders().await?;
+    orders.batch_execute("CREATE EXTENSION pg_walinspect; GRANT pg_read_server_files TO relay").await?;
+    let position: String = orders.query_one("SELECT pg_current_wal_insert_lsn()::text", &[]).await?.get(0);
+    project.send_overlapping(4).await?;
+    project.send(6..=7).await?;
+    for number in [6, 4, 4, 3] {
+        project.update(number).await?;
+    }
+    let id: String = orders.query_one("SELECT id::text FROM pillion.outbox WHERE payload = '4'", &[]).await?.get(0);
+
+    let broker = project.command("broker").start().await?;
+    let mut expected = "1\n2\n3\n".to_owned();
+    for (start, events) in
+        [(&*id, "4\n5\n6\n7\n"), (&position, "4\n5\n6\n7\n"), ("2000-01-01", "1\n2\n3\n4\n5\n6\n7\n")]
+    {
+        project.command(&format!("outbox republish --connector orders --from {start}")).succeed().await?;
+        expected += events;
+        assert_eq!(consume(&broker, EVENTS).await?, expected, "from {start}");
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
