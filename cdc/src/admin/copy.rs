@@ -175,7 +175,8 @@ pub async fn has_tables(
     Ok(!ask(Control::connect(url).await?.client(), &query).await?.is_empty())
 }
 
-/// Whether an outbox has a row that was written after its primary key was created. A restore loads the rows first.
+/// Whether an outbox has a row that was written after its primary key was created, or has had rows deleted. A restore loads
+/// the rows first, and deletes none.
 ///
 /// # Errors
 /// When the database cannot be queried.
@@ -183,10 +184,12 @@ pub async fn has_written_rows(config: &ConnectorConfig) -> Result<bool, ControlE
     let control = Control::connect(&config.postgres).await?;
     for table in &config.tables {
         let table = if table.schema.is_empty() { identifier(&table.name) } else { table.quoted() };
-        let exists = format!("SELECT 1 WHERE to_regclass({}) IS NOT NULL", literal(&table));
+        let name = literal(&table);
+        let exists = format!("SELECT 1 WHERE to_regclass({name}) IS NOT NULL");
         let written = format!(
-            "{FULL_SCAN} SELECT 1 FROM {table} o JOIN pg_constraint c ON conrelid = o.tableoid AND contype = 'p'
-             WHERE age(o.xmin) BETWEEN 0 AND age(c.xmin) - 1 LIMIT 1"
+            "{FULL_SCAN} SELECT 1 WHERE pg_stat_get_tuples_deleted(to_regclass({name})) > 0 OR EXISTS (
+                SELECT FROM {table} o JOIN pg_constraint c ON conrelid = o.tableoid AND contype = 'p'
+                WHERE age(o.xmin) BETWEEN 0 AND age(c.xmin) - 1)"
         );
         if !ask(control.client(), &exists).await?.is_empty() && !ask(control.client(), &written).await?.is_empty() {
             return Ok(true);

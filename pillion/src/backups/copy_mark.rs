@@ -7,6 +7,8 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use pillion_cdc::PostgresUrl;
+use pillion_cdc::admin::copy::DatabaseUse;
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "pillion-copy.json";
@@ -43,6 +45,19 @@ impl CopyMark {
         file.sync_all()?;
         std::fs::rename(directory.join(PARTIAL_FILE), directory.join(FILE))?;
         Ok(File::open(directory)?.sync_all()?)
+    }
+
+    /// Fails if the directory has the mark, and was set up for other databases than this one, which may be the original's.
+    pub(crate) async fn require_adopted(directory: &Path, url: &PostgresUrl) -> Result<()> {
+        let Some(mark) = Self::read(directory)? else { return Ok(()) };
+        ensure!(
+            mark.databases.contains(&DatabaseUse::read(url).await?.id),
+            "nothing was changed, because {url} may be production's. This deployment was started from dumps, and has used \
+             another database. Check the URL. After you have restored a dump there, run `pillion setup --from-dump`. If you \
+             have moved this deployment's own database there, delete {} and try again",
+            directory.join(FILE).display()
+        );
+        Ok(())
     }
 
     /// Fails if the command was interrupted. A start would then skip or repeat events.

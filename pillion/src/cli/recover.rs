@@ -19,6 +19,7 @@ use super::connectors::{Chosen, ConnectorsFlags};
 use super::process::{self, Kind};
 use super::status::condition::recorded;
 use super::text::{ago, counted, escaped, time_or_age, write_json};
+use crate::backups::copy_mark::CopyMark;
 use crate::backups::empty;
 use crate::backups::restored::Restored;
 use crate::config::{Configuration, Parts};
@@ -191,6 +192,9 @@ impl Arguments {
             without_undone_events(plan.as_ref())
         );
         if let Some(found @ Plan { doubts, .. }) = &plan {
+            if doubts.iter().any(|doubt| matches!(doubt, Doubt::Moved(..) | Doubt::NoProgress)) {
+                CopyMark::require_adopted(&self.connectors.process().data_directory, &config.postgres).await?;
+            }
             writeln!(out, "connector {name}: {}", escaped(&found.cause))?;
             write_plan(&mut out, found, config)?;
             let shown = found.cautions();

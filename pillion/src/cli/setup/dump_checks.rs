@@ -23,9 +23,10 @@ pub(super) async fn require_copy(databases: &[Database], path: &Path, backup: &B
     let (mut refusals, mut variables, mut all_facts) = (Vec::new(), Vec::new(), Vec::new());
     for database in databases {
         let facts = read_database(database).await.with_context(|| database.title())?;
-        refusals.extend(facts.refusal(&directory).map(|refusal| database_refusal(database, &refusal)));
+        let refusal = facts.refusal(&directory);
+        refusals.extend(refusal.as_ref().map(|refusal| database_refusal(database, refusal)));
         for (name, connector) in database.named_connectors().filter(|(_, connector)| uses_slot(connector)) {
-            if facts.is_taken(&SlotName::read(connector).await?, &directory) {
+            if refusal.is_none() && facts.is_taken(&SlotName::read(connector).await?, &directory) {
                 let has_section = database.connector_names.contains_key(&connector.slot);
                 let section = if has_section { format!("CONNECTOR_{}_", name.to_uppercase()) } else { String::new() };
                 variables.push(format!("\n    PILLION_{section}SLOT_NAME={}", facts.own_slot_name(name)));

@@ -162,6 +162,12 @@ impl<'a> Staging<'a> {
             .envs(self.slot_names.clone())
     }
 
+    fn with_production_urls(&self, line: &str) -> Pillion {
+        let url = |name: &str| (format!("{}_DATABASE_URL", name.to_uppercase()), self.project.services().url(name));
+        let relay = format!("postgresql://relay@127.0.0.1:{}", self.project.postgres.port());
+        self.command(line).envs(SERVICES.map(url)).envs([("PILLION_POSTGRES_REPLICATION_URL", relay)])
+    }
+
     /// Runs pillion until payments has handled these new events, and requires that it reports no problem.
     async fn run_with(&self, numbers: RangeInclusive<u32>) -> Result<Running> {
         let running = self.command(RUN).start().await?;
@@ -231,10 +237,7 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
     let staging = Staging::new(&project, &server)?;
     staging.copy_all().await?;
     project.stop(running).await?;
-    let urls = SERVICES.map(|name| (format!("{}_DATABASE_URL", name.to_uppercase()), project.services().url(name)));
-    let relay = format!("postgresql://relay@127.0.0.1:{}", project.postgres.port());
-    let with_production_urls =
-        || staging.command(FROM_DUMP).envs(urls.clone()).envs([("PILLION_POSTGRES_REPLICATION_URL", &relay)]);
+    let with_production_urls = || staging.with_production_urls(FROM_DUMP);
 
     let before = project.state().await?;
     for (command, expected) in [
@@ -258,6 +261,10 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
     assert!(with_production_urls().fail().await?.contains("pillion has used it"));
     // A service that only sends has no subscription's tables to show it.
     project.services().execute("orders", "DELETE FROM pillion.received_events_owner").await?;
+    assert!(with_production_urls().fail().await?.contains("a service has sent events in it"));
+    project.execute("DELETE FROM pillion.outbox").await?;
+    let has_counted = "SELECT pg_stat_get_tuples_deleted('pillion.outbox'::regclass) > 0";
+    until(&project.orders().await?, has_counted).await?;
     assert!(with_production_urls().fail().await?.contains("a service has sent events in it"));
     assert!(!project.path("staging-data").exists());
 
@@ -291,6 +298,8 @@ async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_rese
 
     project.stop(running).await?;
     let before = project.state().await?;
+    let refusal = staging.with_production_urls("recover --yes").fail().await?;
+    assert!(refusal.contains("may be production's") && refusal.contains("Check the URL"), "{refusal}");
     let mut wrong = mistaken(RUN).start().await?;
     let problems = until_problems(&wrong, |list| list.contains("this very database")).await?;
     assert!(problems.contains("may be wrong") && !problems.contains("--from-dump"), "{problems}");
