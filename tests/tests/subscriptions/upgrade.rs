@@ -11,8 +11,9 @@ const EMPTY: &str = "DROP SCHEMA public CASCADE; DROP SCHEMA IF EXISTS pillion C
     ALTER DEFAULT PRIVILEGES FOR ROLE billing REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
 const RELEASE_0_2: &str = concat!(include_str!("release-0.2.0-outbox.sql"), include_str!("release-0.2.0.sql"));
 const RELEASE_0_4: &str = concat!(include_str!("release-0.4.0-outbox.sql"), include_str!("release-0.4.0.sql"));
-/// The output of `pillion init` and `pillion setup --role relay --worker-role worker --only migration`.
+/// This and the next are the output of `pillion init` and `pillion setup --role relay --worker-role worker --only migration`.
 const RELEASE_0_5: &str = include_str!("release-0.5.0.sql");
+const RELEASE_0_6: &str = include_str!("release-0.6.0.sql");
 const WAITING: &str = "SELECT payload, attempts, error FROM received_events ORDER BY seq";
 const REVISIONS: &str = "SELECT DISTINCT coalesce(substring(prosrc FROM 'revision CONSTANT integer := ([0-9]+)'), '1')
     FROM pg_proc WHERE proname IN ('received_events_take', 'received_events_fail', 'received_events_deliver')";
@@ -40,6 +41,7 @@ async fn a_start_migrates_every_release_with_its_waiting_failing_and_scheduled_e
         (RELEASE_0_2, "public", "pillion_outbox"),
         (RELEASE_0_4, "public", "pillion_outbox"),
         (RELEASE_0_5, "pillion", "pillion_outbox_app"),
+        (RELEASE_0_6, "pillion", "pillion_outbox_app"),
     ] {
         let scene = released(sql, schema).await?;
         let schedule = "INSERT INTO scheduled_events (id, aggregatetype, aggregateid, type, payload, deliver_at)
