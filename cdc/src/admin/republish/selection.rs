@@ -70,26 +70,14 @@ pub(super) async fn selection(
     from: &RepublishFrom,
 ) -> Result<Selection, RepublishError> {
     let ids = inserting_transactions(client, table).await?;
-    let (table, filter, xid) = (table.name(), &table.filter, ids.xid());
-    let chronology = Chronology::read(client, table, &config.router).await?;
-    let has_commit_times = chronology.has_commit_times();
-    let row_time = chronology.event_time();
-    let name = table.quoted();
+    let chronology = Chronology::read(client, table.name(), &config.router).await?;
     if let RepublishFrom::Lsn(_) = from {
-        // Positions need no times; a record's timestamp is then that of its being published again.
-        let time = row_time.map_or_else(|_| "now()".to_owned(), |time| time.expression);
-        // An update replaces a row's command id too. The subquery has no `xmin`, which would be ambiguous.
-        let identity = chronology.identity().filter(|_| matches!(ids, TransactionIds::Original { .. }));
-        let within = identity.map_or_else(|| WITHIN_TRANSACTION.to_owned(), |column| column.quoted());
-        return Ok(Selection {
-            rows: format!("{name} t join (table pillion_commits) c on pillion_xid = {xid} where {filter}"),
-            order: format!("pillion_commit_lsn, {within}"),
-            order_name: "commit",
-            time,
-            is_doubtful: false,
-        });
+        return Ok(from_position(table, &chronology, &ids));
     }
-    let RowTime { expression: time, .. } = row_time?;
+    let (table, filter, xid) = (table.name(), &table.filter, ids.xid());
+    let has_commit_times = chronology.has_commit_times();
+    let name = table.quoted();
+    let RowTime { expression: time, .. } = chronology.event_time()?;
     let moment = |xid: &str, time: &str| {
         let commit_time = format!("coalesce(pg_xact_commit_timestamp({xid}), '-infinity')");
         if has_commit_times { format!("{commit_time}, {time}") } else { time.to_owned() }
@@ -138,6 +126,23 @@ pub(super) async fn selection(
         _ => "true".to_owned(),
     };
     Ok(Selection { rows: format!("{name} t where {filter} and {condition}"), order, order_name, time, is_doubtful })
+}
+
+/// The rows whose commits [`prepare`] has collected.
+fn from_position(table: &Table, chronology: &Chronology, ids: &TransactionIds) -> Selection {
+    let (name, filter, xid) = (table.quoted(), &table.filter, ids.xid());
+    // An update replaces a row's command id too.
+    let identity = chronology.identity().filter(|_| matches!(ids, TransactionIds::Original { .. }));
+    let within = identity.map_or_else(|| WITHIN_TRANSACTION.to_owned(), |column| column.quoted());
+    Selection {
+        // The subquery has no `xmin`, which would be ambiguous.
+        rows: format!("{name} t join (table pillion_commits) c on pillion_xid = {xid} where {filter}"),
+        order: format!("pillion_commit_lsn, {within}"),
+        order_name: "commit",
+        // Positions need no times; a record's timestamp is then that of its being published again.
+        time: chronology.event_time().map_or_else(|_| "now()".to_owned(), |time| time.expression),
+        is_doubtful: false,
+    }
 }
 
 /// The use of a table's identity column.
