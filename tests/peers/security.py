@@ -32,7 +32,9 @@ def sasl_settings(protocol, users=()):
 def tls_settings(folder):
     """Writes `folder`/ca.pem and a certificate for localhost that it signed. Returns the broker's settings."""
     request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
-    run([*request, "-subj", "/CN=Test CA", "-keyout", folder / "ca.key", "-out", folder / "ca.pem"])
+    # Python's strict verification refuses an authority without a key usage.
+    authority = ["-subj", "/CN=Test CA", "-addext", "keyUsage=keyCertSign"]
+    run([*request, *authority, "-keyout", folder / "ca.key", "-out", folder / "ca.pem"])
     request += ["-subj", "/CN=localhost", "-CA", folder / "ca.pem", "-CAkey", folder / "ca.key"]
     request += ["-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
     run([*request, "-keyout", folder / "broker.key", "-out", folder / "broker.crt"])
