@@ -192,7 +192,11 @@ impl Arguments {
             without_undone_events(plan.as_ref())
         );
         if let Some(found @ Plan { doubts, .. }) = &plan {
-            if doubts.iter().any(|doubt| matches!(doubt, Doubt::Moved(..) | Doubt::NoProgress)) {
+            // With these doubts, the progress names another address, or none.
+            let may_be_elsewhere = |doubt: &Doubt| {
+                matches!(doubt, Doubt::Moved(..) | Doubt::NoProgress | Doubt::NoAnchor | Doubt::BegunByPerson)
+            };
+            if doubts.iter().any(may_be_elsewhere) {
                 CopyMark::require_adopted(&self.connectors.process().data_directory, &config.postgres).await?;
             }
             writeln!(out, "connector {name}: {}", escaped(&found.cause))?;
