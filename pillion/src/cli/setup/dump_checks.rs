@@ -74,6 +74,10 @@ fn database_refusal(database: &Database, refusal: &DatabaseRefusal) -> String {
             "Check its URL. If this is another server with the same address, restore the dump into a database with \
              another name"
         }
+        DatabaseRefusal::Sent => {
+            "Give this deployment the URL of a new database, into which you have restored the dump. To remove rows from \
+             its outbox, use TRUNCATE, or delete them after this command"
+        }
         _ => "Give this deployment the URL of a new database, into which you have restored the dump",
     };
     format!("the database of {}, {}, may be production's: {refusal}. {fix}", database.title(), database.target.url)

@@ -261,11 +261,12 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
     assert!(with_production_urls().fail().await?.contains("pillion has used it"));
     // A service that only sends has no subscription's tables to show it.
     project.services().execute("orders", "DELETE FROM pillion.received_events_owner").await?;
-    assert!(with_production_urls().fail().await?.contains("a service has sent events in it"));
+    assert!(with_production_urls().fail().await?.contains("events have been sent or deleted in it"));
     project.execute("DELETE FROM pillion.outbox").await?;
     let has_counted = "SELECT pg_stat_get_tuples_deleted('pillion.outbox'::regclass) > 0";
     until(&project.orders().await?, has_counted).await?;
-    assert!(with_production_urls().fail().await?.contains("a service has sent events in it"));
+    let refusal = with_production_urls().fail().await?;
+    assert!(refusal.contains("sent or deleted in it") && refusal.contains("use TRUNCATE"), "{refusal}");
     assert!(!project.path("staging-data").exists());
 
     staging.copy_all().await?;
@@ -281,6 +282,9 @@ async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_rese
     let staging = Staging::new(&project, &server)?;
     staging.copy_all().await?;
     staging.command(FROM_DUMP).succeed().await?;
+    project.stop(running).await?;
+    let refusal = staging.with_production_urls("recover --yes").fail().await?;
+    assert!(refusal.contains("may be production's"), "before staging's first run: {refusal}");
     // Production has no position in this topic.
     let refund = format!("{INSERT} VALUES ('refund', '0', 'Placed', '901')");
     staging.services.execute("orders", &refund).await?;
@@ -296,7 +300,6 @@ async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_rese
         ])
     };
 
-    project.stop(running).await?;
     let before = project.state().await?;
     let refusal = staging.with_production_urls("recover --yes").fail().await?;
     assert!(refusal.contains("may be production's") && refusal.contains("Check the URL"), "{refusal}");
