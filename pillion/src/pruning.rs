@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::backups::BackupState;
-use crate::config::{Connector, Subscription};
+use crate::config::Connector;
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -28,22 +28,31 @@ pub(crate) struct Pruning {
     backups: Option<watch::Receiver<BackupState>>,
     /// Unless the backups have the connector's cluster, the outbox has the only other copy of the events that these have not
     /// received.
-    subscriptions: Vec<SubscriptionConfig>,
+    subscriptions: Vec<Arc<SubscriptionConfig>>,
 }
 
 impl Pruning {
-    /// `None` if the connector has no retention.
-    pub(crate) fn new(
-        connector: &Connector,
-        all: &[Connector],
-        subscriptions: &[Subscription],
-        backups: Option<watch::Receiver<BackupState>>,
-    ) -> Option<Self> {
-        let interval = (connector.config.outbox_retention? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let others = all.iter().filter(|it| it.section != connector.section).map(|it| Arc::new(it.config.clone()));
-        let is_backed_up = backups.is_some() && connector.uses_own_broker;
-        let subscriptions = subscriptions.iter().filter(|_| !is_backed_up).map(|it| it.config.clone()).collect();
-        Some(Self { connector: connector.clone(), others: others.collect(), interval, backups, subscriptions })
+    /// Returns one for each connector that has a retention. They share the other parts' configurations, because a copy for
+    /// each would take megabytes with twenty services.
+    pub(crate) fn of_all(
+        connectors: &[Connector],
+        subscriptions: &[Arc<SubscriptionConfig>],
+        backups: Option<&watch::Receiver<BackupState>>,
+    ) -> Vec<Self> {
+        let configs = Vec::from_iter(connectors.iter().map(|it| (&it.section, Arc::new(it.config.clone()))));
+        let of_one = |connector: &Connector| {
+            let interval = (connector.config.outbox_retention? / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+            let others = configs.iter().filter(|(section, _)| **section != connector.section);
+            let is_backed_up = backups.is_some() && connector.uses_own_broker;
+            Some(Self {
+                connector: connector.clone(),
+                others: others.map(|(_, config)| Arc::clone(config)).collect(),
+                interval,
+                backups: backups.cloned(),
+                subscriptions: if is_backed_up { Vec::new() } else { subscriptions.to_vec() },
+            })
+        };
+        connectors.iter().filter_map(of_one).collect()
     }
 
     /// Prunes until it is dropped.
@@ -62,7 +71,7 @@ async fn prune(Pruning { connector, others, interval, backups, subscriptions }: 
     let margin = || backups.as_ref().map_or(Some(Duration::ZERO), |state| backup_age(state.borrow().newest_ms));
     // After a start, the destination takes a moment to report its backups.
     let lookup_end = Instant::now() + interval.min(BACKUP_LOOKUP_MAX);
-    let mut received = Vec::from_iter(subscriptions.iter().map(|config| (config, ReceivedUntil::default())));
+    let mut received = Vec::from_iter(subscriptions.iter().map(|config| (&**config, ReceivedUntil::default())));
     loop {
         if margin().is_none() && Instant::now() < lookup_end || status.snapshot().state != State::Streaming {
             status.set_prune_error(None);

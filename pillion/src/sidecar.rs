@@ -351,10 +351,10 @@ fn all_work(
     introduce_peers(&connectors);
     let mut all = vec![Work::SlotCopies(slots)];
     all.extend(connectors.iter().cloned().map(Box::new).map(Work::Connector));
-    let pruning = connectors.iter().filter_map(|it| Pruning::new(it, &connectors, &subscriptions, state.clone()));
-    let pruning = Vec::from_iter(pruning.map(Arc::new).map(Work::Pruning));
-    all.extend(subscriptions.into_iter().map(|it| Work::Subscription(it.config.into(), SubscriptionStatus::default())));
-    all.extend(pruning);
+    let subscriptions = Vec::from_iter(subscriptions.into_iter().map(|it| Arc::new(it.config)));
+    let pruning = Pruning::of_all(&connectors, &subscriptions, state.as_ref());
+    all.extend(subscriptions.into_iter().map(|config| Work::Subscription(config, SubscriptionStatus::default())));
+    all.extend(pruning.into_iter().map(Arc::new).map(Work::Pruning));
     all
 }
 

@@ -55,6 +55,32 @@ async fn twenty_subscriptions_receive_large_and_small_events_in_order_within_the
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn pruning_takes_little_memory_with_many_services() -> Result<()> {
+    let project = Project::new(TEN_SLOTS, USUAL_BUDGET).await?;
+    let peak_with_retention = async |retention_ms: i64| {
+        let mut command = project.command("run");
+        // The databases do not exist, so these parts only keep their configurations and retry.
+        for name in (0..50).map(|number| format!("service{number}")) {
+            let url = format!("postgres.url=postgresql://postgres@{}/{name}", project.proxy.address());
+            command = command.set([
+                format!("connector.{name}.{url}"),
+                format!("connector.{name}.outbox.retention.ms={retention_ms}"),
+                format!("subscription.{name}.{url}"),
+                format!("subscription.{name}.topics=orders"),
+            ]);
+        }
+        let mut running = command.start().await?;
+        running.log_with("does not exist").await?;
+        let peak = peak_bytes(&running)?;
+        running.terminate().await?;
+        anyhow::Ok(peak)
+    };
+    let added = peak_with_retention(604_800_000).await?.saturating_sub(peak_with_retention(-1).await?);
+    assert!(added < 15 << 20, "{added} bytes");
+    Ok(())
+}
+
 /// Writes a row of 60 MB between two events while pillion is stopped, and requires a dead letter without the row's memory.
 async fn assert_oversized_row_is_not_read(settings: &str, loses_slots: bool) -> Result<()> {
     let project = Project::new(TEN_SLOTS, &[super::DEAD_LETTERS, USUAL_BUDGET, settings].join("\n")).await?;
