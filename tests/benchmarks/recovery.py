@@ -49,7 +49,7 @@ class Side:
         self.command += [f"--set={it}" for it in (f"ui.listen={self.console}", "log.min.free.bytes=0", *settings)]
 
     def init(self):
-        run([self.program, "outbox", "init", "--apply", *self.source])
+        run([self.program, "outbox", "init", "--apply", "--set=snapshot=never", *self.source])
 
     def metric(self, series):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
