@@ -75,8 +75,8 @@ fn database_refusal(database: &Database, refusal: &DatabaseRefusal) -> String {
              another name"
         }
         DatabaseRefusal::Sent => {
-            "Give this deployment the URL of a new database, into which you have restored the dump. To remove rows from \
-             its outbox, use TRUNCATE, or delete them after this command"
+            "Do not change that database. Give this deployment the URL of a new one, into which you have restored the \
+             dump. To remove rows from the new database's outbox, use TRUNCATE, or delete them after this command"
         }
         _ => "Give this deployment the URL of a new database, into which you have restored the dump",
     };
