@@ -74,6 +74,14 @@ impl DatabaseUse {
             sleep(POLL_INTERVAL).await;
         }
     }
+
+    /// Reads only [`DatabaseUse::id`], which needs no wait.
+    ///
+    /// # Errors
+    /// When the database cannot be queried.
+    pub async fn read_id(url: &PostgresUrl) -> Result<String, ControlError> {
+        database_id(&Control::connect(url).await?).await
+    }
 }
 
 impl SlotName {

@@ -1,6 +1,7 @@
 //! The file that marks a data directory whose deployment was started from another one's dumps.
 //!
-//! Only such a directory's topics may be replaced by `pillion setup --from-dump`.
+//! Only such a directory's topics may be replaced by `pillion setup --from-dump`. With such a directory, `pillion recover`
+//! accepts only the databases that the file lists.
 
 use std::fs::File;
 use std::io::Write;
@@ -18,7 +19,7 @@ const VERSION: u32 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CopyMark {
     version: u32,
-    /// The ids of the databases that the command has taken into use.
+    /// The ids of the databases that the command has taken into use, and those that a user has added.
     pub(crate) databases: Vec<String>,
     pub(crate) is_finished: bool,
 }
@@ -50,11 +51,13 @@ impl CopyMark {
     /// Fails if the directory has the mark, and was set up for other databases than this one, which may be the original's.
     pub(crate) async fn require_adopted(directory: &Path, url: &PostgresUrl) -> Result<()> {
         let Some(mark) = Self::read(directory)? else { return Ok(()) };
+        let id = DatabaseUse::read_id(url).await?;
         ensure!(
-            mark.databases.contains(&DatabaseUse::read(url).await?.id),
-            "nothing was changed, because {url} may be production's. This deployment was started from dumps, and has used \
-             another database. Check the URL. After you have restored a dump there, run `pillion setup --from-dump`. If you \
-             have moved this deployment's own database there, delete {} and try again",
+            mark.databases.contains(&id),
+            "nothing was changed, because {url} may be production's. This deployment was started from dumps in other \
+             databases. Check the URL. After you have restored a dump there, run `pillion setup --from-dump`. If it is \
+             this deployment's own database, which you have moved, upgraded or added, add \"{id}\" to the list \
+             `databases` in {}",
             directory.join(FILE).display()
         );
         Ok(())

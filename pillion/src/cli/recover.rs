@@ -78,8 +78,12 @@ impl Arguments {
             one.config.recovery.undone_since_ms = Some(time_ms);
         }
         process::run(Kind::Tool, async {
-            // An empty directory stays empty until a plan is accepted, so that it can still be restored.
             let directory = self.connectors.process().data_directory;
+            for one in &chosen {
+                let check = CopyMark::require_adopted(&directory, &one.config.postgres);
+                check.await.with_context(|| format!("connector {}", one.name))?;
+            }
+            // An empty directory stays empty until a plan is accepted, so that it can still be restored.
             let is_refused = Restore::is_vacant(&directory) && empty::reason(&directory).is_some();
             let stand_in = is_refused.then(tempfile::tempdir).transpose()?;
             let mut broker = None;
@@ -192,13 +196,6 @@ impl Arguments {
             without_undone_events(plan.as_ref())
         );
         if let Some(found @ Plan { doubts, .. }) = &plan {
-            // With these doubts, the progress names another address, or none.
-            let may_be_elsewhere = |doubt: &Doubt| {
-                matches!(doubt, Doubt::Moved(..) | Doubt::NoProgress | Doubt::NoAnchor | Doubt::BegunByPerson)
-            };
-            if doubts.iter().any(may_be_elsewhere) {
-                CopyMark::require_adopted(&self.connectors.process().data_directory, &config.postgres).await?;
-            }
             writeln!(out, "connector {name}: {}", escaped(&found.cause))?;
             write_plan(&mut out, found, config)?;
             let shown = found.cautions();

@@ -76,7 +76,7 @@ fn database_refusal(database: &Database, refusal: &DatabaseRefusal) -> String {
         }
         DatabaseRefusal::Sent => {
             "Do not change that database. Give this deployment the URL of a new one, into which you have restored the \
-             dump. To remove rows from the new database's outbox, use TRUNCATE, or delete them after this command"
+             dump. To remove rows from the new database's outbox, use TRUNCATE"
         }
         _ => "Give this deployment the URL of a new database, into which you have restored the dump",
     };

@@ -42,7 +42,7 @@ pub(super) enum DatabaseRefusal {
     Slot(String),
     #[error("pillion has used it since it was created or restored")]
     Used,
-    #[error("events have been sent or deleted in it since it was created or restored")]
+    #[error("events have been sent, changed or deleted in it since it was created or restored")]
     Sent,
     #[error("a running pillion is connected to it")]
     Connected,

@@ -261,12 +261,12 @@ async fn staging_refuses_each_part_of_production_and_changes_nothing() -> Result
     assert!(with_production_urls().fail().await?.contains("pillion has used it"));
     // A service that only sends has no subscription's tables to show it.
     project.services().execute("orders", "DELETE FROM pillion.received_events_owner").await?;
-    assert!(with_production_urls().fail().await?.contains("events have been sent or deleted in it"));
+    assert!(with_production_urls().fail().await?.contains("events have been sent, changed or deleted in it"));
     project.execute("DELETE FROM pillion.outbox").await?;
     let has_counted = "SELECT pg_stat_get_tuples_deleted('pillion.outbox'::regclass) > 0";
     until(&project.orders().await?, has_counted).await?;
     let refusal = with_production_urls().fail().await?;
-    assert!(refusal.contains("sent or deleted in it") && refusal.contains("use TRUNCATE"), "{refusal}");
+    assert!(refusal.contains("sent, changed or deleted in it") && refusal.contains("use TRUNCATE"), "{refusal}");
     assert!(!project.path("staging-data").exists());
 
     staging.copy_all().await?;
@@ -321,6 +321,70 @@ async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_rese
     wrong.terminate().await?;
     production.assert_effects(1..=12).await?;
     until_healthy(&running).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_cannot_recover_the_captured_tables_of_production() -> Result<()> {
+    let tables = "[connector.items]\npostgres.url = '${env:ORDERS_DATABASE_URL}'\ncapture = 'tables'\ntable.include.list = 'items'";
+    let project = Project::with_owners(tables).await?;
+    let (production, server) = (project.services(), staging_server().await?);
+    production.execute("orders", "CREATE TABLE items (id integer PRIMARY KEY); INSERT INTO items VALUES (1)").await?;
+    project.command("setup --apply --accept wal-limit").succeed().await?;
+    let running = project.run().await?;
+    until_healthy(&running).await?;
+    project.stop(running).await?;
+
+    let staging = Staging::new(&project, &server)?;
+    staging.copy_all().await?;
+    staging.command(&format!("{FROM_DUMP} --accept wal-limit")).succeed().await?;
+    let mut running = staging.command(RUN).start().await?;
+    until_healthy(&running).await?;
+    running.terminate().await?;
+
+    production.execute("orders", "INSERT INTO items VALUES (2)").await?;
+    let before = project.state().await?;
+    for line in ["recover --connector items --yes", "recover --yes"] {
+        let refusal = staging.with_production_urls(line).fail().await?;
+        assert!(refusal.contains("may be production's"), "{refusal}");
+        assert_eq!(project.state().await?, before);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staging_recovers_a_replaced_database_only_after_its_id_is_added_and_can_still_be_refreshed() -> Result<()> {
+    let (project, _running) = Project::in_production("").await?;
+    let server = staging_server().await?;
+    let staging = Staging::new(&project, &server)?;
+    staging.copy_all().await?;
+    staging.command(FROM_DUMP).succeed().await?;
+    staging.run_with(101..=103).await?.terminate().await?;
+    staging.services.send(104..=106).await?;
+
+    // The new database has the address and the name of the old one.
+    let administrator = server.connect().await?;
+    let has_left = "SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = 'orders_staging'";
+    until(&administrator, has_left).await?;
+    for statement in [
+        "CREATE DATABASE moved OWNER orders TEMPLATE orders_staging",
+        "DROP DATABASE orders_staging",
+        "ALTER DATABASE moved RENAME TO orders_staging",
+    ] {
+        administrator.batch_execute(statement).await?;
+    }
+    let refusal = staging.command("recover --yes").fail().await?;
+    assert!(refusal.contains("may be production's"), "{refusal}");
+    let id = refusal.split('"').nth(1).context("the refusal names no id")?;
+    project.edit("staging-data/pillion-copy.json", r#""databases":["#, &format!(r#""databases":["{id}", "#))?;
+    staging.command("recover --yes").succeed().await?;
+    let mut running = staging.command(RUN).start().await?;
+    staging.services.handle_until(106).await?;
+    running.terminate().await?;
+    staging.services.assert_effects((1..=10).chain(101..=106)).await?;
+
+    assert!(staging.with_production_urls("recover --yes").fail().await?.contains("may be production's"));
+    staging.copy_all().await?;
+    staging.command(FROM_DUMP).succeed().await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
