@@ -17,6 +17,8 @@ const DECODED_RATIO: usize = 8;
 /// The size of a topic, without its name, and of a partition in a Metadata response, rounded up.
 const TOPIC_BYTES: usize = 64;
 const PARTITION_BYTES: usize = 64;
+/// A client requests the metadata of all its topics again for each new one, which takes quadratic time without a limit.
+const TRACKED_TOPICS_MAX: usize = 200;
 
 /// Connects to the cluster that is watched.
 pub(super) struct ClusterClient {
@@ -111,13 +113,14 @@ impl ClusterClient {
     }
 
     /// Accounts for a topic's metadata. A client caches and refreshes the metadata of every topic that it has read, so it
-    /// is replaced before those fill a response.
+    /// is replaced before those fill a response, or become too many.
     async fn track(&self, topic: &str, partitions: usize) {
         let mut kept = self.client.lock().await;
         let mut tracked = self.tracked.lock();
         let bytes = TOPIC_BYTES + topic.len() + partitions * PARTITION_BYTES;
         tracked.remove(topic);
-        if !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > self.tracked_bytes_max {
+        let is_too_large = !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > self.tracked_bytes_max;
+        if is_too_large || tracked.len() >= TRACKED_TOPICS_MAX {
             *kept = None;
             tracked.clear();
         }
