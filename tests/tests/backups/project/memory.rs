@@ -1,7 +1,9 @@
 //! The connectors and subscriptions of a process share one memory budget.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
-use pillion_test_kit::{Process, Running};
+use pillion_test_kit::{Process, Running, wait_for};
 
 use super::{INSERT, Project, TEN_SLOTS};
 use crate::scene::{consume, start, until};
@@ -13,6 +15,18 @@ const OVERSIZED_ROW: &str = "SELECT 'order', 'k', 'Placed', to_jsonb(repeat('x',
 
 pub(super) fn peak_bytes(running: &Running) -> Result<u64> {
     Process::new(running.process_id().context("pillion has exited")?).peak_resident_bytes()
+}
+
+/// Its anonymous memory, once that has stopped growing. The parts of a process start one after another.
+async fn settled_bytes(running: &Running) -> Result<u64> {
+    let process = Process::new(running.process_id().context("pillion has exited")?);
+    wait_for("the memory to stop growing", || async {
+        let before = process.own_bytes()?;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let after = process.own_bytes()?;
+        Ok((after < before + (1 << 20)).then_some(after))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,7 +72,7 @@ async fn twenty_subscriptions_receive_large_and_small_events_in_order_within_the
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_takes_little_memory_with_many_services() -> Result<()> {
     let project = Project::new(TEN_SLOTS, USUAL_BUDGET).await?;
-    let peak_with_retention = async |retention_ms: i64| {
+    let bytes_with_retention = async |retention_ms: i64| {
         let mut command = project.command("run");
         // The databases do not exist, so these parts only keep their configurations and retry.
         for name in (0..50).map(|number| format!("service{number}")) {
@@ -71,12 +85,12 @@ async fn pruning_takes_little_memory_with_many_services() -> Result<()> {
             ]);
         }
         let mut running = command.start().await?;
-        running.log_with("does not exist").await?;
-        let peak = peak_bytes(&running)?;
+        running.log_with("the subscription is waiting").await?;
+        let bytes = settled_bytes(&running).await?;
         running.terminate().await?;
-        anyhow::Ok(peak)
+        anyhow::Ok(bytes)
     };
-    let added = peak_with_retention(604_800_000).await?.saturating_sub(peak_with_retention(-1).await?);
+    let added = bytes_with_retention(604_800_000).await?.saturating_sub(bytes_with_retention(-1).await?);
     assert!(added < 15 << 20, "{added} bytes");
     Ok(())
 }
