@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use pillion_test_kit::{Process, Running, wait_for};
+use anyhow::{Context, Result, bail};
+use pillion_test_kit::{Process, Running};
 
 use super::{INSERT, Project, TEN_SLOTS};
 use crate::scene::{consume, start, until};
@@ -20,13 +20,15 @@ pub(super) fn peak_bytes(running: &Running) -> Result<u64> {
 /// Its anonymous memory, once that has stopped growing. The parts of a process start one after another.
 async fn settled_bytes(running: &Running) -> Result<u64> {
     let process = Process::new(running.process_id().context("pillion has exited")?);
-    wait_for("the memory to stop growing", || async {
+    for _ in 0..30 {
         let before = process.own_bytes()?;
         tokio::time::sleep(Duration::from_secs(2)).await;
         let after = process.own_bytes()?;
-        Ok((after < before + (1 << 20)).then_some(after))
-    })
-    .await
+        if after < before + (1 << 20) {
+            return Ok(after);
+        }
+    }
+    bail!("pillion's memory has kept growing for a minute")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +87,7 @@ async fn pruning_takes_little_memory_with_many_services() -> Result<()> {
             ]);
         }
         let mut running = command.start().await?;
-        running.log_with("the subscription is waiting").await?;
+        running.log_with("does not exist").await?;
         let bytes = settled_bytes(&running).await?;
         running.terminate().await?;
         anyhow::Ok(bytes)
