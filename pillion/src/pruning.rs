@@ -132,3 +132,34 @@ async fn unreceived_age(received: &mut [(&SubscriptionConfig, ReceivedUntil)], w
 fn backup_age(newest_ms: Option<i64>) -> Option<Duration> {
     Some((UNIX_EPOCH + Duration::from_millis(newest_ms?.try_into().ok()?)).elapsed().unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::Pruning;
+    use crate::config::{Configuration, Layers, Parts};
+
+    #[test]
+    fn the_tasks_share_the_configurations_of_the_other_parts() {
+        let parts = Parts { broker: false, connector: true };
+        let mut layers = Layers::default();
+        for name in ["orders", "payments", "shipping"] {
+            let url = format!("postgres.url=postgresql://shop@db/{name}");
+            layers.add_set(&format!("connector.{name}.{url}"), &parts.list());
+            layers.add_set(&format!("connector.{name}.outbox.retention.ms=604800000"), &parts.list());
+            layers.add_set(&format!("subscription.{name}.{url}"), &parts.list());
+            layers.add_set(&format!("subscription.{name}.topics=orders"), &parts.list());
+        }
+        let configuration = Configuration::read(layers, parts).unwrap();
+        let subscriptions = Vec::from_iter(configuration.subscriptions.into_iter().map(|it| Arc::new(it.config)));
+
+        let tasks = Pruning::of_all(&configuration.connectors, &subscriptions, None);
+
+        let [orders, payments, _] = &tasks[..] else { panic!("expected a task for each connector") };
+        let other_slots = Vec::from_iter(orders.others.iter().map(|config| config.slot.as_str()));
+        assert_eq!(other_slots, ["pillion_payments", "pillion_shipping"]);
+        assert!(Arc::ptr_eq(&orders.others[1], &payments.others[1]));
+        assert_eq!(Vec::from_iter(subscriptions.iter().map(Arc::strong_count)), [1 + tasks.len(); 3]);
+    }
+}

@@ -1,8 +1,6 @@
 //! The connectors and subscriptions of a process share one memory budget.
 
-use std::time::Duration;
-
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use pillion_test_kit::{Process, Running};
 
 use super::{INSERT, Project, TEN_SLOTS};
@@ -15,20 +13,6 @@ const OVERSIZED_ROW: &str = "SELECT 'order', 'k', 'Placed', to_jsonb(repeat('x',
 
 pub(super) fn peak_bytes(running: &Running) -> Result<u64> {
     Process::new(running.process_id().context("pillion has exited")?).peak_resident_bytes()
-}
-
-/// Its anonymous memory, once that has stopped growing. The parts of a process start one after another.
-async fn settled_bytes(running: &Running) -> Result<u64> {
-    let process = Process::new(running.process_id().context("pillion has exited")?);
-    for _ in 0..30 {
-        let before = process.own_bytes()?;
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        let after = process.own_bytes()?;
-        if after < before + (1 << 20) {
-            return Ok(after);
-        }
-    }
-    bail!("pillion's memory has kept growing for a minute")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,32 +52,6 @@ async fn twenty_subscriptions_receive_large_and_small_events_in_order_within_the
     let before = send_and_receive(1, 2).await?;
     let added = send_and_receive(3, 190).await?.saturating_sub(before);
     assert!(added < 32 << 20, "{added} bytes");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn pruning_takes_little_memory_with_many_services() -> Result<()> {
-    let project = Project::new(TEN_SLOTS, USUAL_BUDGET).await?;
-    let bytes_with_retention = async |retention_ms: i64| {
-        let mut command = project.command("run");
-        // The databases do not exist, so these parts only keep their configurations and retry.
-        for name in (0..50).map(|number| format!("service{number}")) {
-            let url = format!("postgres.url=postgresql://postgres@{}/{name}", project.proxy.address());
-            command = command.set([
-                format!("connector.{name}.{url}"),
-                format!("connector.{name}.outbox.retention.ms={retention_ms}"),
-                format!("subscription.{name}.{url}"),
-                format!("subscription.{name}.topics=orders"),
-            ]);
-        }
-        let mut running = command.start().await?;
-        running.log_with("does not exist").await?;
-        let bytes = settled_bytes(&running).await?;
-        running.terminate().await?;
-        anyhow::Ok(bytes)
-    };
-    let added = bytes_with_retention(604_800_000).await?.saturating_sub(bytes_with_retention(-1).await?);
-    assert!(added < 15 << 20, "{added} bytes");
     Ok(())
 }
 
