@@ -1,7 +1,7 @@
 //! The file that marks a data directory whose deployment was started from another one's dumps.
 //!
-//! Only such a directory's topics may be replaced by `pillion setup --from-dump`. With such a directory, `pillion recover`
-//! accepts only the databases that the file lists.
+//! Only such a directory's topics may be replaced by `pillion setup --from-dump`. With such a directory, `pillion recover`,
+//! `--adopt-slot` and `--accept-timeline` accept only the databases that the file lists.
 
 use std::fs::File;
 use std::io::Write;

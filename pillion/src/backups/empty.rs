@@ -121,11 +121,17 @@ impl Guard {
     /// Returns once the broker may start, after a restore if one is configured. It returns a guard if the slots are in doubt.
     ///
     /// # Errors
-    /// If the directory is empty, and only a person may restore its backups.
+    /// If the directory is empty, and only a person may restore its backups, or if staging would take over a slot that
+    /// may be production's.
     pub(crate) async fn admit(configuration: &mut Configuration, watched: &Watched) -> Result<Option<Self>> {
         let (Some(broker), None) = (&configuration.broker, &configuration.arbiter) else { return Ok(None) };
         let (directory, mut connectors) = (&broker.data_directory.clone(), configuration.connectors.clone());
         CopyMark::require_finished(directory)?;
+        // These options skip the connector's own checks, which keep staging away from production's slots.
+        for connector in connectors.iter().filter(|it| it.config.adopt_slot || it.config.accept_timeline) {
+            let check = CopyMark::require_adopted(directory, &connector.config.postgres);
+            check.await.with_context(|| format!("connector {}", connector.name()))?;
+        }
         connectors.retain(|it| uses_slot(&it.config) && !it.config.adopt_slot && it.config.slot_start_lsn.is_none());
         let restores = configuration.backup.restores_if_empty && configuration.backup.destination.is_some();
         let is_pending = || {

@@ -324,7 +324,7 @@ async fn staging_with_the_url_of_production_writes_nothing_there_and_cannot_rese
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn staging_cannot_recover_the_captured_tables_of_production() -> Result<()> {
+async fn staging_cannot_recover_or_take_over_the_slots_of_production() -> Result<()> {
     let tables = "[connector.items]\npostgres.url = '${env:ORDERS_DATABASE_URL}'\ncapture = 'tables'\ntable.include.list = 'items'";
     let project = Project::with_owners(tables).await?;
     let (production, server) = (project.services(), staging_server().await?);
@@ -343,12 +343,14 @@ async fn staging_cannot_recover_the_captured_tables_of_production() -> Result<()
 
     production.execute("orders", "INSERT INTO items VALUES (2)").await?;
     let before = project.state().await?;
-    for line in ["recover --connector items --yes", "recover --yes"] {
+    let [adopting, accepting] = ["--adopt-slot", "--accept-timeline"].map(|flag| format!("{RUN} {flag}"));
+    for line in ["recover --connector items --yes", "recover --yes", &adopting, &accepting] {
         let refusal = staging.with_production_urls(line).fail().await?;
-        assert!(refusal.contains("may be production's"), "{refusal}");
+        assert!(refusal.contains("may be production's"), "{line}: {refusal}");
         assert_eq!(project.state().await?, before);
     }
-    Ok(())
+
+    until_healthy(&staging.command(&accepting).start().await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
