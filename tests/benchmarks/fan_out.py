@@ -16,6 +16,7 @@ from measuring import print_comparison
 
 EVENTS_PER_SECOND, SECONDS = 50, 10
 SIZES = [2, 10]
+WARM_UP_ROUNDS = 3
 POSTGRES = ["max_connections=200", "max_replication_slots=20", "max_wal_senders=20", "autovacuum=off"]
 WORKER_FOLDER = Path(__file__).resolve().parents[2] / "workers/python"
 WORKER = """
@@ -86,8 +87,9 @@ def fan_out(program, worker_folder, rounds):
         with scratch_folder() as folder, Servers(program, folder) as servers:
             urls = start_project(servers, size, worker_folder)
             with connect(urls[0]) as sender, connect(urls[1]) as receiver:
-                # The subscriptions find the topic and the event's type meanwhile.
-                send_and_wait(sender, receiver)
+                # The subscriptions find the topic and the event's type meanwhile, which can take 20 seconds.
+                for _ in range(WARM_UP_ROUNDS):
+                    send_and_wait(sender, receiver)
                 milliseconds, wal = send_and_wait(sender, receiver)
         side = "pillion" if size == SIZES[-1] else f"{size} services"
         yield f"{SIZES[-1]} services: CPU time of an event in PostgreSQL's sessions, ms", side, milliseconds
