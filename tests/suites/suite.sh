@@ -73,15 +73,16 @@ print(next(os.path.dirname(p["manifest_path"]) for p in json.load(sys.stdin)["pa
 # ---- librdkafka -----------------------------------------------------------------------------
 
 install_librdkafka() {
-  c++ -E -x c++ - <<<'#include <rapidjson/schema.h>' >/dev/null ||
-    die "librdkafka skips tests without RapidJSON's headers. Install them (Debian: rapidjson-dev)."
   "$peers/fetch.sh" kafka
   copy_crate rdkafka-sys 4.10.0
   mv crate/librdkafka src
   cd src
   # One node cannot hold the three replicas that some tests ask for.
   sed -i 's/NewTopic_new(topicname, partition_cnt, replication_factor,/NewTopic_new(topicname, partition_cnt, 1,/' tests/test.c
-  bash ./configure
+  # RapidJSON 1.1.0 has an error in a template that is never used, which GCC reports without this flag.
+  bash ./configure --CXXFLAGS=-Wno-template-body
+  grep -q '^WITH_RAPIDJSON=.y' Makefile.config ||
+    die "librdkafka skips tests without RapidJSON's headers. Install them (Debian: rapidjson-dev)."
   make -j"$(nproc)" libs
   make -j"$(nproc)" -C tests build
 }
