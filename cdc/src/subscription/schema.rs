@@ -13,7 +13,7 @@ use crate::setup::{Object, Setup, Step, ownership, roles};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(crate) const COMMENT: &str = "pillion: subscription, format 1";
 /// The revision of the tables and functions. Raise it with each change of them. Released workers must keep working.
-pub(super) const REVISION: u32 = 9;
+pub(super) const REVISION: u32 = 10;
 /// The suffix of the table of undone events, which only pillion uses.
 pub(super) const UNDONE_TABLE: &str = "_undone";
 /// The revision of a row of `pg_proc`. It is in the function's code, because some dumps and tools omit comments.
@@ -32,7 +32,7 @@ pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
 /// The suffixes of the names of the functions that every revision has. Each declares the revision.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 /// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
-pub(super) const ADDED_FUNCTIONS: [&str; 35] = [
+pub(super) const ADDED_FUNCTIONS: [&str; 37] = [
     "_previous",
     "_fate",
     "_attach",
@@ -61,6 +61,8 @@ pub(super) const ADDED_FUNCTIONS: [&str; 35] = [
     "_give_up",
     "_require_primary",
     "_session",
+    "_own_settings",
+    "_apply_settings",
     "_next",
     "_refuse_commit",
     "_finish",
@@ -95,11 +97,12 @@ const MIGRATIONS: [(u32, &[&str], &str); 7] = [
     (9, &["_history", "_history_age", "_history_own"], include_str!("migrations/009_history.sql")),
 ];
 /// The files with the functions, in the order in which they are created.
-const FUNCTION_FILES: [&str; 6] = [
+const FUNCTION_FILES: [&str; 7] = [
     include_str!("queue.sql"),
     include_str!("types.sql"),
     include_str!("delivery.sql"),
     include_str!("workers.sql"),
+    include_str!("sessions.sql"),
     include_str!("outcomes.sql"),
     include_str!("revision.sql"),
 ];

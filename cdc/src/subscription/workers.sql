@@ -1,5 +1,5 @@
--- The logic that the workers of all languages share. A worker calls `_session` on each new connection, and then sends the
--- statements that it returns. It calls `_report` of outcomes.sql after each rollback, and `_heartbeat` on a connection of its own.
+-- The logic that the workers of all languages share. A worker calls `_session` of sessions.sql on each new connection, and then
+-- sends the statements that it returns. It calls `_report` of outcomes.sql after each rollback, and `_heartbeat` on a connection of its own.
 
 -- A worker calls this every five seconds, in a transaction of its own. It requests the types unless they are null, gives up
 -- those of `given_up` that no other worker requests, and records the version of a generated worker. The result has messages
@@ -37,51 +37,6 @@ BEGIN
 END
 $pillion$;
 
--- Returns the statements with which a worker handles events on this connection, and a text that identifies the server's
--- current run. Call it in a transaction that the service's own library has begun, so that it sees the service's isolation
--- level and settings. `batch_sizes` has the most events that the handler of each type takes at once.
---
--- `take_sql` begins a transaction and takes events, and `commit_sql` or `rollback_sql` ends their attempt. A commit and the
--- next take can share one round trip. For drivers that need single statements, `take_sql` has two, and its first semicolon is between them.
-CREATE OR REPLACE FUNCTION {table_session}(types text[], batch_sizes integer[], limit_seconds double precision, concurrency integer,
-    OUT server text, OUT take_sql text, OUT commit_sql text, OUT rollback_sql text)
-LANGUAGE plpgsql AS $pillion$
-DECLARE
-    isolation CONSTANT text := current_setting('transaction_isolation');
-    -- A stored expression that matches this calls `current_setting`.
-    reader CONSTANT text := format(':funcid (%s|%s) ', 'current_setting(text)'::regprocedure::oid, 'current_setting(text, boolean)'::regprocedure::oid);
-    settings jsonb;
-BEGIN
-    PERFORM {table_require_primary}();
-    IF isolation = 'serializable' AND concurrency > 1 THEN
-        RAISE feature_not_supported USING MESSAGE = 'the connection uses the isolation level SERIALIZABLE, at which concurrent '
-            'handlers would keep aborting each other. Set the concurrency to 1, or give the worker a connection with a lower level';
-    END IF;
-    -- pg_settings omits custom settings, such as `app.tenant`, so their names come from the code that reads them.
-    SELECT jsonb_object_agg(name, current_setting(name, true)) INTO settings FROM (
-        SELECT name FROM pg_settings WHERE source = 'session' AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
-        UNION
-        SELECT parts[1] FROM (
-            SELECT CASE WHEN prosrc = '' THEN pg_get_functiondef(oid) ELSE prosrc END FROM pg_proc WHERE oid >= 16384
-            UNION ALL SELECT concat(qual, with_check) FROM pg_policies
-            UNION ALL SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adbin::text ~ reader
-            UNION ALL SELECT pg_get_ruledef(oid) FROM pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ reader
-        ) readers (code), regexp_matches(code, 'current_setting\(\s*''((?!pillion\.)\w+\.[\w.]+)''', 'gi') parts
-        WHERE current_setting(parts[1], true) <> '' AND parts[1] NOT IN (SELECT name FROM pg_settings)
-    ) names;
-
-    server := extract(epoch FROM pg_postmaster_start_time());
-    take_sql := format('BEGIN ISOLATION LEVEL %s; SELECT * FROM %s(%L, %L, %s)', isolation, '{table_next}', types,
-        CASE WHEN 1 < ANY (batch_sizes) THEN batch_sizes END, least(limit_seconds, 2000000));
-    -- Deferred triggers run first, because they may need the handler's settings. The handler's role may not use this schema.
-    commit_sql := format('SET CONSTRAINTS ALL IMMEDIATE; SET ROLE %L; SELECT %s(%L, %L, true); COMMIT',
-        current_setting('role'), '{table_finish}', settings, {bookmarks_setting});
-    -- A handler cannot release a session's advisory lock once its transaction has failed.
-    rollback_sql := format('ROLLBACK; SET ROLE %L; SELECT %s(%L, %L, false), pg_advisory_unlock_all()',
-        current_setting('role'), '{table_finish}', settings, {bookmarks_setting});
-END
-$pillion$;
-
 -- Takes the next event or batch, and begins its attempt. From now on, the transaction cannot commit before `_finish`, because
 -- a commit runs the query of each cursor that is declared WITH HOLD.
 CREATE OR REPLACE FUNCTION {table_next}(types text[], batch_sizes integer[], limit_seconds double precision)
@@ -106,14 +61,15 @@ BEGIN
 END
 $pillion$;
 
--- Gives the session back the `settings` that it had at first. With `is_committing`, it lets the attempt commit, and fails if
--- the transaction is not the one that took the events.
+-- Resets the session, except for those of the `settings` that `_apply_settings` has not found missing from it. With
+-- `is_committing`, it lets the attempt commit, and fails if the transaction is not the one that took the events.
 CREATE OR REPLACE FUNCTION {table_finish}(settings jsonb, bookmarks_setting text, is_committing boolean) RETURNS void
 LANGUAGE plpgsql AS $pillion$
 DECLARE
     guard refcursor := 'pillion_attempt';
     bookmarks CONSTANT text := current_setting(bookmarks_setting, true);
     durability CONSTANT text := current_setting('synchronous_commit');
+    local_names CONSTANT text := nullif(current_setting('pillion.local_settings', true), '');
     assigned text;
 BEGIN
     IF is_committing AND txid_current_if_assigned() IS NULL THEN
@@ -123,7 +79,7 @@ BEGIN
     END IF;
     RESET ALL;
     IF settings IS NOT NULL THEN
-        PERFORM set_config(key, value, false) FROM jsonb_each_text(settings);
+        PERFORM set_config(key, value, false) FROM jsonb_each_text(settings - coalesce(local_names::text[], '{}'));
     END IF;
     IF bookmarks <> '' THEN
         assigned := set_config(bookmarks_setting, bookmarks, false);

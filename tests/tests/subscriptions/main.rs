@@ -20,6 +20,7 @@ mod redelivery;
 mod repeats;
 mod restores;
 mod scene;
+mod sessions;
 mod setup;
 mod trace_context;
 mod upgrade;

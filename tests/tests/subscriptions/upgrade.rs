@@ -61,7 +61,7 @@ async fn a_start_migrates_every_release_with_its_waiting_failing_and_scheduled_e
             .batch_execute("RESET ROLE; SELECT pg_create_logical_replication_slot('pillion', 'pgoutput')")
             .await?;
         let _running = scene.configured("cdc", &subscription).arg("--adopt-slot").set(&connector).spawn()?;
-        scene.until(REVISIONS, "9").await?;
+        scene.until(REVISIONS, "10").await?;
         scene.database.batch_execute("UPDATE scheduled_events SET deliver_at = now()").await?;
         scene.until(WAITING, "a1 10 no stock a2 0 - b1 0 - 7 0 -").await?;
 
@@ -168,7 +168,7 @@ async fn a_users_table_with_the_name_of_a_new_one_is_reported_and_never_adopted(
         assert_eq!(words(&scene.database, &format!("SELECT obj_description('{table}'::regclass)")).await?, "-");
 
         scene.database.batch_execute(&format!("ALTER TABLE {table} RENAME TO own")).await?;
-        scene.until(REVISIONS, "9").await?;
+        scene.until(REVISIONS, "10").await?;
     }
     Ok(())
 }
