@@ -12,6 +12,7 @@ use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{do_block, literal};
 use crate::postgres::{Control, ControlError, TableName};
 
+/// Raise it with each change of the table or the functions, so that a start migrates them.
 const REVISION: u32 = 1;
 /// The table's comment is this text and the revision. It also keeps connectors from capturing the table.
 const COMMENT: &str = "pillion: notes, format ";

@@ -16,7 +16,7 @@ fn has_functions(outbox: &TableName) -> bool {
     is_managed_schema(&outbox.schema) && outbox.name == "outbox"
 }
 
-/// The statement that creates the missing functions of this outbox, if it has any.
+/// The statement that creates or updates the functions of this outbox, if it has any.
 pub(crate) fn create(outbox: &TableName) -> Option<String> {
     let sql = include_str!("sending.sql").trim_end();
     has_functions(outbox).then(|| sql.replace("{schema}", &outbox.schema))

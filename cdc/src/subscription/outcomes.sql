@@ -23,7 +23,8 @@ LANGUAGE sql {index_plans} AS $pillion$
 $pillion$;
 
 -- Ends an attempt's transaction if it still holds this event. A session that runs a statement does not notice that its
--- client has disconnected.
+-- client has disconnected. A commit that waits for a synchronous standby is never ended, because that would make it visible
+-- before the standby has it.
 CREATE OR REPLACE FUNCTION {table_terminate}(event_seq bigint, attempt bigint) RETURNS void
 LANGUAGE plpgsql AS $pillion$
 DECLARE
@@ -31,7 +32,8 @@ DECLARE
 BEGIN
     PERFORM FROM {table} e WHERE e.seq = event_seq AND e.xmax = transaction_id AND {table_fate}(e.xmax) IS DISTINCT FROM 'aborted';
     IF FOUND THEN
-        PERFORM pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_xid = transaction_id AND pid <> pg_backend_pid();
+        PERFORM pg_terminate_backend(pid) FROM pg_stat_activity
+        WHERE backend_xid = transaction_id AND pid <> pg_backend_pid() AND wait_event IS DISTINCT FROM 'SyncRep';
         FOR wait IN 1..CASE WHEN FOUND THEN 100 ELSE 0 END LOOP
             EXIT WHEN NOT EXISTS (SELECT FROM pg_locks WHERE transactionid = transaction_id);
             PERFORM pg_sleep(0.01);

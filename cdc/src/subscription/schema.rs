@@ -32,7 +32,7 @@ pub(super) const WORKER_SEQUENCE: &str = "_worker_version";
 /// The suffixes of the names of the functions that every revision has. Each declares the revision.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 /// The suffixes of the other functions. They run with their caller's privileges, so every user of the tables may call them.
-pub(super) const ADDED_FUNCTIONS: [&str; 37] = [
+pub(super) const ADDED_FUNCTIONS: [&str; 42] = [
     "_previous",
     "_fate",
     "_attach",
@@ -60,6 +60,11 @@ pub(super) const ADDED_FUNCTIONS: [&str; 37] = [
     "_followers",
     "_give_up",
     "_require_primary",
+    "_require_isolation",
+    "_reset_role_sql",
+    "_open",
+    "_start",
+    "_end_session",
     "_session",
     "_own_settings",
     "_apply_settings",
@@ -97,11 +102,12 @@ const MIGRATIONS: [(u32, &[&str], &str); 7] = [
     (9, &["_history", "_history_age", "_history_own"], include_str!("migrations/009_history.sql")),
 ];
 /// The files with the functions, in the order in which they are created.
-const FUNCTION_FILES: [&str; 7] = [
+const FUNCTION_FILES: [&str; 8] = [
     include_str!("queue.sql"),
     include_str!("types.sql"),
     include_str!("delivery.sql"),
     include_str!("workers.sql"),
+    include_str!("libraries.sql"),
     include_str!("sessions.sql"),
     include_str!("outcomes.sql"),
     include_str!("revision.sql"),

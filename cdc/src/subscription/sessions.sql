@@ -21,16 +21,11 @@ DECLARE
     settings CONSTANT text := replace({table_own_settings}()::text, '; ', E';\\u0020');
     apply_role_sql text;
     apply_settings_sql text;
-    reset_role_sql text := 'RESET ROLE';
 BEGIN
     PERFORM {table_require_primary}();
-    IF isolation = 'serializable' AND concurrency > 1 THEN
-        RAISE feature_not_supported USING MESSAGE = 'the connection uses the isolation level SERIALIZABLE, at which concurrent '
-            'handlers would keep aborting each other. Set the concurrency to 1, or give the worker a connection with a lower level';
-    END IF;
+    PERFORM {table_require_isolation}(isolation, concurrency);
     IF role_name <> 'none' THEN
         apply_role_sql := format('SELECT set_config(''role'', %L, true)', role_name);
-        reset_role_sql := format('SELECT set_config(''role'', NULL, false) WHERE current_setting(''role'') <> %L', role_name);
     END IF;
     IF settings IS NOT NULL THEN
         apply_settings_sql := format('SELECT %s(%L)', '{table_apply_settings}', settings);
@@ -40,11 +35,11 @@ BEGIN
     take_sql := concat_ws(E';\n', 'BEGIN ISOLATION LEVEL ' || isolation, apply_role_sql, apply_settings_sql)
         || format('; SELECT * FROM %s(%L, %L, %s)', '{table_next}', types,
             CASE WHEN 1 < ANY (batch_sizes) THEN batch_sizes END, least(limit_seconds, 2000000));
-    -- Deferred triggers run first, because they may need the handler's settings. The handler's role may not use this schema.
-    commit_sql := concat_ws('; ', 'SET CONSTRAINTS ALL IMMEDIATE', reset_role_sql, apply_role_sql,
+    -- Deferred triggers run first, because they may need the handler's settings.
+    commit_sql := concat_ws('; ', 'SET CONSTRAINTS ALL IMMEDIATE', {table_reset_role_sql}(),
         format('SELECT %s(%L, %L, true)', '{table_finish}', settings, {bookmarks_setting}), 'COMMIT');
     -- A handler cannot release a session's advisory lock once its transaction has failed.
-    rollback_sql := concat_ws('; ', 'ROLLBACK', reset_role_sql, apply_role_sql, apply_settings_sql,
+    rollback_sql := concat_ws('; ', 'ROLLBACK', {table_reset_role_sql}(), apply_settings_sql,
         format('SELECT %s(%L, %L, false), pg_advisory_unlock_all()', '{table_finish}', settings, {bookmarks_setting}));
 END
 $pillion$;

@@ -7,7 +7,7 @@ use super::schema::WORKER_SEQUENCE;
 use crate::postgres::quoting::literal;
 
 /// The version in the first line of each worker. Raise it in all of them with any change that running ones should get.
-pub const WORKER_VERSION: u32 = 3;
+pub const WORKER_VERSION: u32 = 4;
 /// A worker notes its version every ten seconds.
 pub(super) const RUNNING_SECONDS: u32 = 30;
 

@@ -1,5 +1,5 @@
--- The logic that the workers of all languages share. A worker calls `_session` of sessions.sql on each new connection, and then
--- sends the statements that it returns. It calls `_report` of outcomes.sql after each rollback, and `_heartbeat` on a connection of its own.
+-- The logic that all workers share. A worker gets its statements from libraries.sql or sessions.sql. It calls `_report` of
+-- outcomes.sql after each rollback, and `_heartbeat` on a connection of its own.
 
 -- A worker calls this every five seconds, in a transaction of its own. It requests the types unless they are null, gives up
 -- those of `given_up` that no other worker requests, and records the version of a generated worker. The result has messages
@@ -35,6 +35,25 @@ BEGIN
     END IF;
     {refuse_read_only}
 END
+$pillion$;
+
+CREATE OR REPLACE FUNCTION {table_require_isolation}(isolation text, concurrency integer) RETURNS void
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    IF isolation = 'serializable' AND concurrency > 1 THEN
+        RAISE feature_not_supported USING MESSAGE = 'the connection uses the isolation level SERIALIZABLE, at which concurrent '
+            'handlers would keep aborting each other. Set the concurrency to 1, or give the worker a connection with a lower level';
+    END IF;
+END
+$pillion$;
+
+-- Returns the statements that undo a handler's change of the role, which RESET ALL does not. The rest of the transaction gets
+-- the current role, because it may be the only one that can use this schema.
+CREATE OR REPLACE FUNCTION {table_reset_role_sql}() RETURNS text
+LANGUAGE sql STABLE AS $pillion$
+    SELECT CASE current_setting('role') WHEN 'none' THEN 'RESET ROLE' ELSE format(
+        'SELECT set_config(''role'', NULL, false) WHERE current_setting(''role'') <> %1$L; SELECT set_config(''role'', %1$L, true)',
+        current_setting('role')) END
 $pillion$;
 
 -- Takes the next event or batch, and begins its attempt. From now on, the transaction cannot commit before `_finish`, because

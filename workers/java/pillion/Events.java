@@ -1,4 +1,4 @@
-// Pillion's worker for Java, version 3. `pillion generate worker java` writes this file, so do not edit it.
+// Pillion's worker for Java, version 4. `pillion generate worker java` writes this file, so do not edit it.
 // It needs PostgreSQL's JDBC driver and io.opentelemetry:opentelemetry-api. For traces and metrics, use OpenTelemetry's Java agent.
 package pillion;
 
@@ -69,7 +69,7 @@ import javax.sql.DataSource;
 /** Sends and handles the events of one service. */
 @SuppressWarnings("try") // A scope is only closed, and never read.
 public final class Events {
-    private static final int VERSION = 3;
+    private static final int VERSION = 4;
     private static final Duration HEARTBEAT = Duration.ofSeconds(5);
     /** The interval of polls, and of checks of the time limits. */
     private static final Duration TICK = Duration.ofMillis(200);
