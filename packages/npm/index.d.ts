@@ -1,8 +1,10 @@
 /// <reference lib="esnext.disposable" />
 
 export interface Options {
-  /** Runs `pillion dev`, which adds a PostgreSQL server and runs the project in the current folder. */
+  /** Runs `pillion dev`, which adds a PostgreSQL server and runs the project. */
   postgres?: boolean;
+  /** The project's file or folder. The default is the current folder. */
+  project?: string;
   /** Settings, as `pillion config keys` lists them. */
   settings?: Record<string, string | number | boolean>;
   /** Further command-line flags. */

@@ -1,12 +1,12 @@
 // Starts a temporary pillion for tests. index.d.ts describes the interface.
 'use strict';
 
-const { spawn } = require('node:child_process');
+const { execFile, spawn } = require('node:child_process');
 const { randomUUID } = require('node:crypto');
 const fs = require('node:fs');
-const net = require('node:net');
 const os = require('node:os');
 const path = require('node:path');
+const { promisify } = require('node:util');
 const { name, version } = require('./package.json');
 
 const DEFAULTS = { 'log.durability': 'async', 'log.min.free.bytes': 0, 'ui.listen': 'none' };
@@ -26,15 +26,18 @@ function executable() {
   }
 }
 
-async function start({ postgres = false, settings = {}, args = [], timeout = 120_000 } = {}) {
+async function start({ postgres = false, project, settings = {}, args = [], timeout = 120_000 } = {}) {
   const flags = Object.entries({ ...DEFAULTS, ...settings }).map(([key, value]) => `--set=${key}=${value}`);
   if (postgres) flags.push('--test-control');
+  const file = project === undefined ? undefined : projectFile(project, postgres);
+  if (file) flags.push(`--config=${path.basename(file)}`);
   const command = [executable(), postgres ? 'dev' : 'broker', '--listen=127.0.0.1:0', ...args, ...flags];
-  const variables = Object.entries(process.env).filter(([key]) => INHERITED.includes(key) || !key.startsWith('PILLION_'));
   const log = temporaryLog();
   const supervisor = spawn('/bin/sh', [path.join(__dirname, 'supervise.sh'), ...command], {
     stdio: ['pipe', 'pipe', log.descriptor],
-    env: Object.fromEntries(variables),
+    // The file's relative paths begin in its folder.
+    cwd: file && path.dirname(file),
+    env: environment(),
     detached: true,
   });
   const exited = new Promise((resolve) => {
@@ -61,12 +64,24 @@ async function start({ postgres = false, settings = {}, args = [], timeout = 120
     if (code !== 0) throw new Error(`pillion exited with code ${code}. Its log:\n${log.read()}`);
   };
   const disposal = Symbol.asyncDispose ?? Symbol.for('Symbol.asyncDispose');
-  const services = servicesOf(postgres ? JSON.parse(ready[3]) : undefined, log);
+  const services = servicesOf(postgres ? JSON.parse(ready[3]) : undefined);
   return { bootstrapServers: ready[1], postgresUrl: ready[2] ?? '', ...services, log: log.read, stop, [disposal]: stop };
 }
 
-// The functions that reach the services of `pillion dev` through its control port.
-function servicesOf(control, log) {
+function environment() {
+  return Object.fromEntries(Object.entries(process.env).filter(([key]) => INHERITED.includes(key) || !key.startsWith('PILLION_')));
+}
+
+function projectFile(project, postgres) {
+  const isFolder = fs.statSync(project, { throwIfNoEntry: false })?.isDirectory();
+  const file = path.resolve(project, isFolder ? 'pillion.toml' : '');
+  if (!postgres) throw new Error('a project needs a database. Start it with { postgres: true }');
+  if (!fs.existsSync(file)) throw new Error(`the project's file ${file} does not exist`);
+  return file;
+}
+
+// The functions that reach the services of `pillion dev`.
+function servicesOf(control) {
   const requireControl = () => {
     if (!control) throw new Error('this broker has no database. Start it with { postgres: true }');
     return control;
@@ -74,31 +89,26 @@ function servicesOf(control, log) {
   const address = (service) => {
     const { services } = requireControl();
     if (Object.hasOwn(services, service)) return services[service];
-    throw new Error(`there is no service ${service}, only ${Object.keys(services).join(', ')}. Run the tests in the project's folder`);
+    throw new Error(`there is no service ${service}, only ${Object.keys(services).join(', ')}. Check which project the test runs`);
   };
-  const request = async (fields, timeout) => {
-    const { port, secret } = requireControl();
-    const socket = net.connect(port, '127.0.0.1').setEncoding('utf8');
-    socket.setTimeout(timeout + 60_000, () => socket.destroy(new Error('the request timed out')));
-    socket.write(`${JSON.stringify({ ...fields, secret })}\n`);
-    let response;
-    try {
-      let text = '';
-      for await (const chunk of socket) text += chunk;
-      response = JSON.parse(text);
-    } catch (cause) {
-      throw new Error(`pillion did not respond. Its log:\n${log.read()}`, { cause });
-    }
-    if (response.error) throw new Error(response.error);
-    return response.result;
+  // Returns the output of `pillion test`, which limits its own time.
+  const runTestCommand = async (...args) => {
+    const env = { ...environment(), PILLION_TEST_CONTROL: requireControl().address };
+    const { stdout } = await promisify(execFile)(executable(), ['test', ...args], { env }).catch((error) => {
+      throw error.stderr ? new Error(error.stderr.trim().replace(/^error: /, '')) : error;
+    });
+    return stdout;
   };
   return {
     url: (service) => address(service).url,
     schema: (service) => address(service).schema,
     async waitUntilHandled(services = [], { timeout = 30_000 } = {}) {
-      await request({ command: 'wait', services: [services].flat(), timeout: timeout / 1000 }, timeout);
+      await runTestCommand('wait', `--timeout=${timeout / 1000}`, '--', ...[services].flat());
     },
-    makeDue: (type, key) => request({ command: 'make-due', event_type: type, key: key?.toString() }, 0),
+    async makeDue(type, key) {
+      const flags = Object.entries({ type, key }).filter(([, value]) => value !== undefined && value !== null);
+      return Number(await runTestCommand('make-due', ...flags.map(([flag, value]) => `--${flag}=${value}`)));
+    },
   };
 }
 

@@ -53,6 +53,7 @@ mod setup_target;
 mod spellings;
 mod status;
 mod subscription;
+mod test_commands;
 mod text;
 mod timeline;
 mod topic;
@@ -109,6 +110,7 @@ enum Command {
     Broker(broker::Arguments),
     Cdc(cdc::Arguments),
     Dev(dev::Arguments),
+    Test(test_commands::Arguments),
     Demo(demo::Arguments),
     Outbox(outbox::Arguments),
     #[command(alias = "subscriptions")]
@@ -202,6 +204,7 @@ impl CommandLine {
             Command::Broker(arguments) => arguments.execute(),
             Command::Cdc(arguments) => arguments.execute(),
             Command::Dev(arguments) => arguments.execute(),
+            Command::Test(arguments) => arguments.execute(),
             Command::Demo(arguments) => arguments.execute(),
             Command::Outbox(arguments) => arguments.execute(),
             Command::Subscription(arguments) => arguments.execute(),

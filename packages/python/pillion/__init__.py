@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import importlib.metadata
+import inspect
 import json
 import os
 import re
 import selectors
-import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -46,7 +47,8 @@ class Broker:
     """A running broker on a free port of 127.0.0.1. It stops with `stop`, a `with` block, or this process.
 
     With `postgres`, it runs `pillion dev`, which adds a PostgreSQL server and publishes its outbox. That is
-    `pillion.outbox` if the current folder has a project, and otherwise `outbox`.
+    `pillion.outbox` if there is a project, and otherwise `outbox`. `project` is the project's file or folder, and the
+    default is the current folder.
     `settings` are those of `pillion config keys`, and `args` are further flags. `timeout` bounds the start, in seconds.
     """
 
@@ -57,6 +59,7 @@ class Broker:
         self,
         *,
         postgres: bool = False,
+        project: str | os.PathLike[str] | None = None,
         settings: Mapping[str, object] | None = None,
         args: Sequence[str] = (),
         timeout: float = 120,
@@ -64,18 +67,26 @@ class Broker:
         command = [str(executable()), "dev" if postgres else "broker", "--listen=127.0.0.1:0", *args]
         if postgres:
             command.append("--test-control")
+        folder = None
+        if project is not None:
+            file = _project_file(Path(project), postgres)
+            # The file's relative paths begin in its folder.
+            folder = file.parent
+            command.append(f"--config={file.name}")
+        self._waits: list[Coroutine[Any, Any, object]] = []
         for key, value in {**_DEFAULTS, **(settings or {})}.items():
             text = ",".join(map(str, value)) if isinstance(value, (list, tuple)) else str(value)
             command.append(f"--set={key}={text.lower() if isinstance(value, bool) else text}")
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
         self._final_log = ""
         self._supervisor = subprocess.Popen(
-            ["/bin/sh", str(Path(__file__).with_name("supervise.sh")), *command],
+            ["/bin/sh", str(Path(__file__).resolve().with_name("supervise.sh")), *command],
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log,
-            env={name: text for name, text in os.environ.items() if name in _INHERITED or name[:8] != "PILLION_"},
+            cwd=folder,
+            env=_environment(),
             start_new_session=True,
         )
         try:
@@ -97,20 +108,30 @@ class Broker:
         """Returns the schema of a service's outbox and received events, which differs if services share a database."""
         return self._address(service)["schema"]
 
-    def wait_until_handled(self, *services: str, timeout: float = 30) -> None:
+    def wait_until_handled(self, *services: str, timeout: float = 30) -> Any:
         """Waits until these services, or all of them, have handled every event, including those that handlers send.
 
+        In async code, await the result, because the handlers may need the same event loop.
         After `timeout` seconds, it raises `PillionError` with an unfinished event and its handler's error.
         """
-        self._request({"command": "wait", "services": services, "timeout": timeout}, timeout)
+        arguments = ["wait", f"--timeout={timeout}", "--", *services]
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            self._run_test_command(arguments)
+            return None
+        wait = asyncio.to_thread(self._run_test_command, arguments)
+        self._waits = [*filter(_is_unstarted, self._waits), wait]
+        return wait
 
     def make_due(self, event_type: str | None = None, key: object = None) -> int:
         """Makes the scheduled events with this type and key due, or all of them. Returns their number.
 
         That includes the next run of each such recurring event.
         """
-        request = {"command": "make-due", "event_type": event_type, "key": None if key is None else str(key)}
-        return int(self._request(request, 0))
+        flags = {"--type": event_type, "--key": key}
+        arguments = [f"{flag}={value}" for flag, value in flags.items() if value is not None]
+        return int(self._run_test_command(["make-due", *arguments]))
 
     def log(self) -> str:
         """Returns the end of the broker's log."""
@@ -123,6 +144,9 @@ class Broker:
         """Stops the broker and deletes its data. Raises `PillionError` if it had failed."""
         if not self._log.closed and (code := self._shut_down()) != 0:
             raise PillionError(f"pillion exited with code {code}. Its log:\n{self.log()}")
+        waits, self._waits = self._waits, []
+        if any(map(_is_unstarted, waits)):
+            raise PillionError("an async test has not waited for its events. Write `await` before wait_until_handled")
 
     def __enter__(self) -> Self:
         return self
@@ -139,21 +163,17 @@ class Broker:
         services: dict[str, dict[str, str]] = self._require_control()["services"]
         if service not in services:
             known = ", ".join(services)
-            raise PillionError(f"there is no service {service!r}, only {known}. Run the tests in the project's folder")
+            raise PillionError(f"there is no service {service!r}, only {known}. Check which project the test runs")
         return services[service]
 
-    def _request(self, request: Mapping[str, object], seconds: float) -> Any:
-        control = self._require_control()
-        try:
-            with socket.create_connection(("127.0.0.1", control["port"]), seconds + 60) as connection:
-                connection.sendall(json.dumps({**request, "secret": control["secret"]}).encode() + b"\n")
-                with connection.makefile("rb") as lines:
-                    response = json.loads(lines.readline())
-        except (OSError, ValueError) as error:
-            raise PillionError(f"pillion did not respond. Its log:\n{self.log()}") from error
-        if "error" in response:
-            raise PillionError(response["error"])
-        return response["result"]
+    def _run_test_command(self, arguments: list[str]) -> str:
+        """Returns the output of `pillion test`, which limits its own time."""
+        variables = _environment() | {"PILLION_TEST_CONTROL": self._require_control()["address"]}
+        command = [str(executable()), "test", *arguments]
+        ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+        if ended.returncode != 0:
+            raise PillionError(ended.stderr.strip().removeprefix("error: "))
+        return ended.stdout
 
     def _read_until(self, pattern: re.Pattern[bytes], timeout: float) -> re.Match[bytes]:
         assert self._supervisor.stdout
@@ -174,3 +194,20 @@ class Broker:
         self._final_log = self.log()
         self._log.close()
         return self._supervisor.returncode
+
+
+def _environment() -> dict[str, str]:
+    return {name: text for name, text in os.environ.items() if name in _INHERITED or not name.startswith("PILLION_")}
+
+
+def _project_file(project: Path, postgres: bool) -> Path:
+    file = project / "pillion.toml" if project.is_dir() else project
+    if not postgres:
+        raise PillionError("a project needs a database. Pass postgres=True")
+    if not file.is_file():
+        raise PillionError(f"the project's file {file.absolute()} does not exist")
+    return file
+
+
+def _is_unstarted(wait: Coroutine[Any, Any, object]) -> bool:
+    return inspect.getcoroutinestate(wait) == inspect.CORO_CREATED

@@ -3,10 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from pillion import Broker
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("pillion_project", "The project's pillion.toml or its folder, relative to this file.", type="paths")
+
+
+@pytest.fixture(scope="session")
+def pillion_project(pytestconfig: pytest.Config) -> Path | None:
+    """The project's file or folder, from pytest's option of this name. With None, it is the current folder."""
+    paths: list[Path] = pytestconfig.getini("pillion_project")
+    return paths[0] if paths else None
 
 
 @pytest.fixture
@@ -22,9 +34,9 @@ def pillion_broker(pillion_settings: dict[str, object]) -> Iterator[Broker]:
 
 
 @pytest.fixture
-def pillion_outbox(pillion_settings: dict[str, object]) -> Iterator[Broker]:
-    """The project in the current folder, on a new PostgreSQL. `.url(service)` is the database of each service."""
-    yield from _run(Broker(postgres=True, settings=pillion_settings))
+def pillion_outbox(pillion_project: Path | None, pillion_settings: dict[str, object]) -> Iterator[Broker]:
+    """The project, on a new PostgreSQL. `.url(service)` is the database of each service."""
+    yield from _run(Broker(postgres=True, project=pillion_project, settings=pillion_settings))
 
 
 def _run(broker: Broker) -> Iterator[Broker]:

@@ -10,9 +10,10 @@ mod receiver;
 mod repair;
 mod services;
 mod subscription;
-mod test_control;
+pub(super) mod test_control;
 mod variables;
 
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,6 +22,8 @@ use anyhow::Result;
 use clap::Args;
 use pillion_cdc::TableName;
 use pillion_trace_context::telemetry::TelemetrySettings;
+use serde_json::{Value, json};
+use tokio_util::task::AbortOnDropHandle;
 
 use self::address::KeptAddress;
 use self::isolation::Isolation;
@@ -82,7 +85,7 @@ pub(super) struct Arguments {
     /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port, which a project keeps]
     #[arg(long, value_name = "PORT")]
     otlp_port: Option<u16>,
-    /// Open the port that the pytest fixtures and the Node.js helper use
+    /// Print the services' databases and the value of PILLION_TEST_CONTROL, for a test helper
     #[arg(long, hide = true)]
     test_control: bool,
     #[command(flatten)]
@@ -186,9 +189,12 @@ impl Arguments {
                 write_variables(sidecar.broker_address())?;
                 until(|| sidecar.is_on_hold || repairs.iter().all(|it| it.has_started(&mut sidecar.parts))).await;
                 sidecar.announce()?;
-                banner.print(&sidecar, repairs.iter().find_map(Repair::first_connector), traces.as_ref())?;
                 let services = Services::of(&sidecar.parts, &plan.server, |url| plan::is_embedded(url, plan.port));
-                let _control = if self.test_control { Some(test_control::start(services).await?) } else { None };
+                let (_control, greeting) = open_test_control(services, address.as_ref()).await?;
+                banner.print(&sidecar, repairs.iter().find_map(Repair::first_connector), traces.as_ref())?;
+                if self.test_control {
+                    writeln!(std::io::stdout(), "Test control {greeting}")?;
+                }
                 if sidecar.is_on_hold {
                     return sidecar.ended().await;
                 }
@@ -238,6 +244,16 @@ impl Arguments {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
     }
+}
+
+/// Serves `pillion test` until the handle is dropped. The JSON has what a test helper needs to know.
+async fn open_test_control(services: Services, kept: Option<&KeptAddress>) -> Result<(AbortOnDropHandle<()>, Value)> {
+    let databases = json!(services.addresses());
+    let (address, serving) = test_control::start(services).await?;
+    if let Some(kept) = kept {
+        kept.write_test_control(&address)?;
+    }
+    Ok((serving, json!({ "address": address.to_string(), "services": databases })))
 }
 
 /// Waits for a state of this process, for at most half a minute.

@@ -3,7 +3,7 @@
 use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Start a project", &["init", "generate", "dev", "add", "setup", "run", "demo"]),
+    ("Start a project", &["init", "generate", "dev", "test", "add", "setup", "run", "demo"]),
     ("Work with events", &["produce", "consume", "topic", "group", "timeline", "outbox", "subscription"]),
     ("Check and repair", &["status", "console", "doctor", "health", "dead-letter", "recover", "dismiss", "log"]),
     ("Deploy", &["config", "backup", "restore", "remove", "cluster", "broker", "cdc"]),

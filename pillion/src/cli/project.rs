@@ -153,12 +153,17 @@ impl Files {
     }
 }
 
-/// The database URLs of the `pillion dev` that is running the project in `parent`; none if it has stopped.
-fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
+/// The folder `.pillion-dev` of the `pillion dev` that is running the project in `parent`; `None` if it has stopped.
+pub(super) fn running_dev_directory(parent: &Path) -> Option<PathBuf> {
     let own = parent.join(DEV_DIRECTORY);
     let linked = own.join(DATA_LINK);
     let is_held = |lock: File| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-    let Some(directory) = [own, linked].into_iter().find(|it| File::open(it.join("lock")).is_ok_and(is_held)) else {
+    [own, linked].into_iter().find(|it| File::open(it.join("lock")).is_ok_and(is_held))
+}
+
+/// The database URLs of that `pillion dev`.
+fn dev_variables(parent: &Path) -> BTreeMap<String, String> {
+    let Some(directory) = running_dev_directory(parent) else {
         return BTreeMap::new();
     };
     let text = config::read_text(&directory.join("env")).unwrap_or_default();

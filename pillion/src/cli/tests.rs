@@ -285,6 +285,8 @@ fn what_prints_something_prints_json_too() {
         "run",
         "broker",
         "dev",
+        "test wait",
+        "test make-due",
         "demo",
         "console",
         "generate worker",

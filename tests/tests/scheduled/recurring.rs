@@ -5,9 +5,7 @@ use anyhow::{Context, Result};
 use pillion_test_kit::postgres::connect;
 use pillion_test_kit::{Pillion, Running, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use serde_json::Value;
 use tokio_postgres::Client;
 
 const EVERY_SECOND: &str = "* * * * * *";
@@ -257,20 +255,12 @@ async fn a_test_brings_the_next_runs_forward() -> Result<()> {
     let log = running.log_with("Test control ").await?;
     let control: Value =
         serde_json::from_str(log.lines().find_map(|it| it.strip_prefix("Test control ")).context("")?)?;
-    let make_due = async |event_type: &str, key: Option<&str>| {
-        let mut stream = TcpStream::connect(format!("127.0.0.1:{}", control["port"])).await?;
-        let request =
-            json!({ "secret": control["secret"], "command": "make-due", "event_type": event_type, "key": key });
-        stream.write_all(format!("{request}\n").as_bytes()).await?;
-        let mut response = String::new();
-        BufReader::new(stream).read_line(&mut response).await?;
-        anyhow::Ok(serde_json::from_str::<Value>(&response)?)
-    };
-    for (event_type, key, count) in
-        [("Other", None, 0), ("Leaped", Some("x"), 0), ("Leaped", None, 1), ("Leaped", Some("leap"), 1)]
-    {
-        assert_eq!(make_due(event_type, key).await?, json!({ "result": count }));
+    // The commands find `pillion dev` from the project's folder.
+    let test = |line: &str| Pillion::new(&format!("test {line}")).current_dir(&folder);
+    for (flags, count) in [("Other", "0"), ("Leaped --key x", "0"), ("Leaped", "1"), ("Leaped --key leap", "1")] {
+        assert_eq!(test(&format!("make-due --type {flags}")).succeed().await?.trim(), count);
     }
+    assert!(test("wait shipping").fail().await?.contains("the project has billing"));
 
     let client = connect(control["services"]["billing"]["url"].as_str().context("the service's URL")?).await?;
     let scene = Scene { server, client };

@@ -5,8 +5,6 @@ use pillion_test_kit::postgres::connect;
 use pillion_test_kit::{Pillion, Program, http, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 
 use crate::scene::{Scene, until_shown, words};
 
@@ -192,16 +190,10 @@ async fn a_test_makes_the_matching_postponed_events_and_paused_types_due() -> Re
     database.batch_execute(delays).await?;
 
     let take = "SELECT key FROM received_events_take_types('{Placed,Paid}')";
-    for (event_type, key, due) in
-        [(Some("Paid"), Some("a"), ""), (None, Some("a"), "a"), (None, Some("c"), "c"), (None, None, "b")]
-    {
-        let mut stream = TcpStream::connect(format!("127.0.0.1:{}", control["port"])).await?;
-        let request =
-            json!({ "secret": control["secret"], "command": "make-due", "event_type": event_type, "key": key });
-        stream.write_all(format!("{request}\n").as_bytes()).await?;
-        let mut response = String::new();
-        BufReader::new(stream).read_line(&mut response).await?;
-        assert_eq!(serde_json::from_str::<Value>(&response)?, json!({ "result": due.len() }));
+    let address = control["address"].as_str().context("the control's address")?;
+    for (flags, due) in [("--type Paid --key a", ""), ("--key a", "a"), ("--key c", "c"), ("", "b")] {
+        let make_due = Pillion::new(&format!("test make-due {flags}")).envs([("PILLION_TEST_CONTROL", address)]);
+        assert_eq!(make_due.succeed().await?.trim(), due.len().to_string());
         assert_eq!(words(&database, &format!("{take}; {take}")).await?, due);
     }
     Ok(())

@@ -51,6 +51,7 @@ const ORDERS: &[Order] = &[
             "status",
             "dead_letter",
             "demo",
+            "test_commands",
             "dev",
             "run",
             "broker",

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
+use super::test_control;
 use crate::cli::project::DEV_DIRECTORY;
 use crate::embedded_postgres::{EmbeddedPostgresOptions, new_password, write_secret};
 
@@ -28,6 +29,8 @@ impl KeptAddress {
         fs::write(directory.join(".gitignore"), "*\n")?;
         let (lock, path) = (File::create(directory.join("lock"))?, directory.join("address"));
         lock.try_lock().ok().context("another `pillion dev` runs this project")?;
+        // The address of an earlier run may belong to another program now.
+        let _ = fs::remove_file(directory.join(test_control::FILE));
         let text = fs::read_to_string(&path).unwrap_or_default();
         let stored = text.trim().strip_prefix("1 ").and_then(|rest| rest.split_once(' '));
         let (port, password) = stored.and_then(|(port, password)| Some((port.parse().ok()?, password))).unzip();
@@ -48,6 +51,10 @@ impl KeptAddress {
             tracing::warn!("another program uses port {earlier}, so OTEL_EXPORTER_OTLP_ENDPOINT has changed");
         }
         write_secret(&self.directory.join(RECEIVER_FILE), &format!("1 {port}"))
+    }
+
+    pub(super) fn write_test_control(&self, address: &test_control::Address) -> Result<()> {
+        write_secret(&self.directory.join(test_control::FILE), &address.to_string())
     }
 
     pub(super) fn variables_file(&self) -> PathBuf {

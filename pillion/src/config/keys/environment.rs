@@ -16,7 +16,7 @@ const ALIASES: [(&str, &str); 6] = [
 ];
 
 /// Variables that something else than the configuration reads.
-const OTHER_VARIABLES: [&str; 7] = [
+const OTHER_VARIABLES: [&str; 8] = [
     "PILLION_COMMAND",
     "PILLION_COMMAND_CONFIG",
     "PILLION_CONFIG",
@@ -24,6 +24,7 @@ const OTHER_VARIABLES: [&str; 7] = [
     "PILLION_LOG_FORMAT",
     "PILLION_POSTGRES_BINARIES",
     "PILLION_PROFILE",
+    "PILLION_TEST_CONTROL",
 ];
 
 /// `PILLION_NUM_PARTITIONS` for `num.partitions`.
