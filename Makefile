@@ -79,11 +79,15 @@ generated: ## Regenerate the manual's reference and the dependency list; the ref
 	REGENERATE=1 $(cargo-debug) test --tests --quiet -- cli::reference::
 
 ##@ Packages and releases
-.PHONY: dist deb static package-files release-data test-packages test-upgrade test-live-upgrade
+.PHONY: dist libraries deb static package-files release-data test-packages test-upgrade test-live-upgrade
 
-dist: ## Build an archive, a Debian package, a Python wheel and npm packages in target/dist; PILLION=program skips the build; SHOP=program, NPM_SCOPE=@name
+dist: libraries ## Build an archive, a Debian package, a Python wheel, npm packages and the libraries in target/dist; PILLION=program skips the build; SHOP=program, NPM_SCOPE=@name
 	@test -n "$(PILLION)" || $(CARGO) build --release --locked --package pillion
 	python3 -B packages/dist.py $(or $(PILLION),$(BUILD)/release/pillion) $(BUILD)/dist $(if $(SHOP),--shop $(SHOP)) $(if $(NPM_SCOPE),--npm-scope $(NPM_SCOPE))
+
+libraries: ## Build only the libraries for Python and Node.js, in target/dist/libraries
+	python3 -m pip wheel --quiet --no-deps --wheel-dir $(BUILD)/dist/libraries ./workers/python
+	npm pack --loglevel=warn --pack-destination $(BUILD)/dist/libraries ./workers/node
 
 deb: package-files ## Build only the Debian package, in target/debian; PILLION=program
 	python3 -B packages/dist.py $(or $(PILLION),$(BUILD)/release/pillion) target/debian --only deb
@@ -288,6 +292,7 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 
 test-workers: test-needs ## Run one list of cases against the workers for Python, Django, Node.js, Go and Java, with their ORMs, directly and through PgBouncer; fetches their libraries; ONLY=go
 	$(build-debug)
+	python3 -B tests/workers/packages.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/workers/run.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/workers/objects.py $(BUILD)/debug/pillion $(ONLY)
 	python3 -B tests/tracing/workers.py $(BUILD)/debug/pillion $(ONLY)

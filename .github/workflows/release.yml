@@ -122,9 +122,9 @@ jobs:
               --tag "$image:latest" "$image:$GITHUB_REF_NAME"-{x86_64,aarch64}
           done
       - name: Create the release
-        # Every platform's artifact has the main npm package, with the same contents.
+        # Every platform's artifact has the main npm package and the libraries, with the same contents.
         run: |
           mkdir dist
-          for file in artifacts/*/*; do cp "$file" dist/; done
+          find artifacts -type f -exec cp {} dist/ \;
           (cd dist && sha256sum -- *) > SHA256SUMS
           gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/* SHA256SUMS

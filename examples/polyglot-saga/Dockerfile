@@ -18,6 +18,7 @@ WORKDIR /app
 COPY polyglot-saga/inventory/package.json .
 RUN npm install --ignore-scripts --no-audit --no-fund
 COPY --from=workers --chown=10001 node/worker.mjs ./
+COPY --from=workers --chown=10001 node/pillion-worker ./pillion-worker
 COPY --chown=10001 polyglot-saga/inventory/service.mjs ./
 USER 10001
 CMD ["node", "--require", "@opentelemetry/auto-instrumentations-node/register", "service.mjs"]
@@ -26,7 +27,7 @@ FROM python:3.15-slim AS payments
 WORKDIR /app
 COPY sql-saga/requirements.txt .
 RUN pip install --no-cache-dir --requirement requirements.txt
-COPY --from=workers --chown=10001 python/events.py ./
+COPY --from=workers --chown=10001 python/pillion_worker ./events
 COPY --chown=10001 polyglot-saga/payments/service.py polyglot-saga/place_orders.py ./
 USER 10001
 CMD ["opentelemetry-instrument", "python", "service.py"]

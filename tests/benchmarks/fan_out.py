@@ -18,7 +18,7 @@ EVENTS_PER_SECOND, SECONDS = 50, 10
 SIZES = [2, 10]
 WARM_UP_ROUNDS = 3
 POSTGRES = ["max_connections=200", "max_replication_slots=20", "max_wal_senders=20", "autovacuum=off"]
-WORKER_FOLDER = Path(__file__).resolve().parents[2] / "workers/python"
+WORKER_FOLDER = Path(__file__).resolve().parents[2] / "examples/sql-saga"
 WORKER = """
 import sys
 sys.path.insert(0, sys.argv[1])
@@ -99,7 +99,9 @@ def fan_out(program, worker_folder, rounds):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=os.path.abspath)
-    parser.add_argument("--worker-folder", default=WORKER_FOLDER, help="the folder of an earlier events.py")
+    parser.add_argument(
+        "--worker-folder", default=WORKER_FOLDER, help="the folder of an earlier release's generated worker"
+    )
     parser.add_argument("--rounds", type=int, default=3)
     arguments = parser.parse_args()
     print_comparison(fan_out(arguments.pillion, arguments.worker_folder, arguments.rounds))

@@ -27,6 +27,7 @@ from executable import Unsupported, platform_of
 from harness import Program, run, wait_for
 
 PROGRAM = Path(sys.argv.pop(1)).resolve()
+VERSION = run([PROGRAM, "--version"]).split()[1]
 PYTEST = "pytest==9.2.0"
 PYTEST_FILES = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / PYTEST).resolve()
 SCRATCH = Path(tempfile.mkdtemp(prefix="pillion-packages-")).resolve()
@@ -42,6 +43,7 @@ def setUpModule():
     SCRATCH.chmod(0o755)
     os.umask(0o022)
     build(SCRATCH / "dist")
+    run(["make", "--directory", ROOT, "libraries", f"BUILD={SCRATCH}"], seconds=600)
 
 
 def build(output, *options):
@@ -123,6 +125,7 @@ class Portable(Installation):
         run(["venv/bin/pytest", "-q", "--basetemp=pytest", "fixture_tests.py"], self.environment, seconds=600)
 
         self.check_saga_in_python(pip)
+        self.check_library_in_python(pip)
 
         Path("failing.py").write_text("def test_fails(pillion_broker):\n    assert False\n")
         failed = subprocess.run(["venv/bin/pytest", "failing.py"], capture_output=True, text=True, check=False)
@@ -134,11 +137,22 @@ class Portable(Installation):
     def check_saga_in_python(self, pip):
         """Runs the test in docs/testing.md on the tutorial's project."""
         run([*pip, "install", "--no-compile", "psycopg[binary]"], seconds=600)
-        shutil.copytree(ROOT / "examples/sql-saga", "saga", ignore=shutil.ignore_patterns("events.py"))
+        shutil.copytree(ROOT / "examples/sql-saga", "saga", ignore=shutil.ignore_patterns("events"))
         with contextlib.chdir("saga"):
             run(["../venv/bin/pillion", "init", "orders", "payments"])
             run(["../venv/bin/pillion", "generate", "worker", "python"])
             run(["../venv/bin/python", "-m", "pytest", "-q", "--basetemp=pytest"], self.environment, seconds=600)
+
+    def check_library_in_python(self, pip):
+        """Runs async tests with the installed library, from another folder than the project's."""
+        run([*pip, "install", "--no-compile", package(f"libraries/pillion_worker-{VERSION}-py3-none-any.whl")])
+        self.assertTrue(any(Path("venv").glob("lib/*/site-packages/pillion_worker/py.typed")))
+        os.mkdir("service")
+        shutil.copy(HERE / "async_tests.py", "service")
+        Path("service/pytest.ini").write_text("[pytest]\npillion_project = ../saga/pillion.toml\n")
+        run(["venv/bin/pytest", "-q", "--basetemp=pytest", "service/async_tests.py"], self.environment, seconds=600)
+        run([*pip, "install", "--no-compile", "--force-reinstall", ROOT / "workers/python"], seconds=600)
+        run(["venv/bin/python", "-c", "from pillion_worker import emit"])
 
     def check_saga_in_node(self, pillion):
         run(["npm", "install", "--no-audit", "--ignore-scripts", "--cache=npm-cache", "pg@8.23.1"], seconds=600)
@@ -148,6 +162,16 @@ class Portable(Installation):
             run([pillion, "init", "orders", "payments", "--one-database"])
             run([pillion, "generate", "worker", "node"])
             run(["node", "--test", "saga.test.mjs"], self.environment, seconds=600)
+
+        # The same test with the installed library, from another folder than the project's.
+        test = Path("saga/saga.test.mjs").read_text().replace("./worker.mjs", "pillion-worker")
+        Path("saga.test.mjs").write_text(test.replace("postgres: true", "postgres: true, project: 'saga'"))
+        install = ["npm", "install", "--no-audit", "--ignore-scripts", "--cache=npm-cache"]
+        run([*install, package(f"libraries/pillion-worker-{VERSION}.tgz")], seconds=600)
+        run(["node", "--test", "saga.test.mjs"], self.environment, seconds=600)
+        run(["npm", "uninstall", "--no-audit", "--cache=npm-cache", "pillion-worker"])
+        run([*install, "--install-links", ROOT / "workers/node"], seconds=600)
+        run(["node", "--input-type=module", "-e", "import { emit } from 'pillion-worker'"])
 
     def test_npm_packages(self):
         Path("package.json").write_text("{}")

@@ -18,15 +18,19 @@ NO_RETRIES = """CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql
     CREATE TRIGGER delay BEFORE UPDATE ON received_events FOR EACH ROW WHEN (NEW.attempts > OLD.attempts) EXECUTE FUNCTION delay()"""
 
 
-def case(applies=lambda _: True, is_set_up=True):
-    """Adds a case for the libraries to which it `applies`."""
+def case(applies=lambda _: True, is_set_up=True, is_quick=False):
+    """Adds a case for the libraries to which it `applies`. The quick ones run on every push."""
 
     def add(function):
-        function.applies, function.is_set_up = applies, is_set_up
+        function.applies, function.is_set_up, function.is_quick = applies, is_set_up, is_quick
         CASES.append(function)
         return function
 
     return add
+
+
+def is_package(library):
+    return library.is_package
 
 
 def step(name, **fields):
@@ -64,24 +68,26 @@ SQL_ERROR = sql("SELECT 1 / 0")
 BLOCK = sql("SELECT pg_sleep(3600)::text")
 
 
-@case()
+@case(is_quick=True)
 def an_inner_transaction_is_a_savepoint(stage):
     stage.deliver(
         ("a", inner(effect("a1")), FAIL_ONCE, effect("a2")),
         ("b", effect("b1"), ignoring_errors(inner(effect("undone"), SQL_ERROR)), effect("b2")),
         ("c", inner(effect("c1"), ignoring_errors(inner(effect("undone"), FAIL)), inner(effect("c2")))),
         ("d", sql("BEGIN"), effect("undone"), sql("ROLLBACK"), sql("begin;"), effect("d1"), sql("commit;"), FAIL_ONCE),
-        ("e", effect("e;rollback;"), sql("SELECT CASE WHEN true THEN 1 END /* ; rollback */ -- ; abort")),
+        ("e", effect("e;rollback to"), sql("SELECT CASE WHEN true THEN 1 END /* rollback */ -- abort")),
         ("f", sql("SAVEPOINT own"), effect("undone"), sql("ROLLBACK TO SAVEPOINT own"), effect("f1")),
     )
     stage.start()
-    stage.until(f"{WAITING}; {EFFECTS}", "0 a1 a2 b1 b2 c1 c2 d1 e;rollback; f1")
+    stage.until(f"{WAITING}; {EFFECTS}", "0 a1 a2 b1 b2 c1 c2 d1 e;rollback to f1")
 
 
-@case()
+@case(is_quick=True)
 def any_other_end_of_the_transaction_fails_without_an_effect(stage):
     texts = ["COMMIT", "rollback", "/* why */ ABORT;", "COMMIT AND CHAIN", "ROLLBACK AND CHAIN", "SELECT 1; END"]
     texts += [f"ROLLBACK; {insert('after')}", f"ROLLBACK; BEGIN; {insert('after')}; COMMIT", "SELECT 1 / 0"]
+    if stage.library.is_package:
+        texts += [f"/* /* */ ' */ ROLLBACK; {insert('after')} -- '", f"SELECT 1; END; {insert('after')}"]
     ends = [step("commit"), step("rollback"), *map(sql, texts)]
     stage.sql(NO_RETRIES)
     for number, end in enumerate(ends):
@@ -92,7 +98,7 @@ def any_other_end_of_the_transaction_fails_without_an_effect(stage):
     stage.until(f"{reported}; {CALLS}; {EFFECTS}", f"{len(ends) + 1} {len(ends) + 1} good")
 
 
-@case()
+@case(is_quick=True)
 def a_statement_after_its_attempt_is_refused(stage):
     stage.deliver(("a", step("late", text=insert("late"))), ("a", sql("SELECT wait_at_gate(1)"), effect("next")))
     stage.start()
@@ -102,7 +108,7 @@ def a_statement_after_its_attempt_is_refused(stage):
     expect("the late statement", "accepted" in stage.log(), False)
 
 
-@case()
+@case(is_quick=True)
 def a_session_setting_does_not_reach_the_next_event(stage):
     stage.sql("""CREATE FUNCTION switch_tenant() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.tenant', 'blue', false) $$;
         CREATE TABLE audited (n int);
@@ -113,13 +119,148 @@ def a_session_setting_does_not_reach_the_next_event(stage):
     settings = (
         "concat(current_user, ':', current_setting('search_path') = 'other', ':', current_setting('app.tenant', true))"
     )
-    changes = ["SELECT switch_tenant()", "INSERT INTO audited VALUES (1)", "SET search_path = other", "SET ROLE tenant"]
+    # Without a pooler, a package leaves a function's setting on the connection, as the service's own pool does.
+    is_reset = stage.is_pooled or not stage.library.is_package
+    changes = ["SELECT switch_tenant()" if is_reset else "SET app.tenant = 'blue'", "INSERT INTO audited VALUES (1)"]
+    changes += ["SET search_path = other", "SET ROLE tenant"]
     stage.deliver(("a", *map(sql, changes)), ("a", observe(settings)))
     stage.start()
     stage.until(f"{WAITING}; {EFFECTS}", "0 audit:blue service:f:")
     # Through PgBouncer, the service's other clients get the same sessions.
     seen = stage.server.query(stage.database, f"SELECT {settings};" * 6, stage.is_pooled)
     expect("other clients' settings", set(seen.split()), {"service:f:"})
+
+
+@case()
+def no_way_to_change_a_setting_reaches_the_next_event_or_another_client(stage):
+    changes = ["SELECT set_config('app.tenant', 'blue', false)", "/* why */ SET SESSION app.tenant TO 'blue'"]
+    changes += ["SELECT set_config('app.tenant', lower(name), false) FROM (VALUES ('BLUE')) tenants (name)"]
+    tenant = "concat('tenant:', current_setting('app.tenant', true))"
+    for change in changes:
+        stage.deliver(("a", sql(change), observe(tenant)), ("a", observe(tenant)))
+    stage.start()
+    stage.until(f"{WAITING}; SELECT name FROM effects ORDER BY n", "0" + " tenant:blue tenant:" * len(changes))
+    seen = stage.server.query(stage.database, f"SELECT {tenant};" * 6, stage.is_pooled)
+    expect("other clients' settings", set(seen.split()), {"tenant:"})
+
+
+@case(lambda library: library.is_package and library.has_pool, is_quick=True)
+def a_hooks_setting_stays_although_nothing_in_the_database_reads_it(stage):
+    tenant = observe("current_setting('app.tenant')")
+    stage.deliver(("a", tenant, sql("SET app.tenant = 'other'")), ("a", tenant, sql("RESET app.tenant")), ("a", tenant))
+    # In session mode, PgBouncer also hides the server's process id, but keeps each client's settings.
+    url = stage.urls()[0].replace("//service:", "//steady:")
+    stage.start(DATABASE_URL=url, CONNECT_SQL="SET app.tenant = 'blue'")
+    stage.until(f"{WAITING}; {EFFECTS}", "0 blue blue blue")
+
+
+@case(lambda library: library.name.startswith("sqlalchemy"), is_quick=True)
+def the_local_settings_of_a_hook_apply_to_each_event_and_reach_no_other_client(stage):
+    stage.sql("GRANT ALL ON ALL TABLES IN SCHEMA public TO tenant; GRANT ALL ON effects_n_seq TO tenant")
+    settings = "concat(current_user, ':', current_setting('app.tenant', true), ':', current_setting('work_mem'))"
+    stage.deliver(*[("a", observe(settings))] * 3)
+    values = {"role": "tenant", "app.tenant": "blue", "work_mem": "7MB"}
+    stage.start(BEGIN_SQL="SELECT " + ", ".join(f"set_config('{name}', '{it}', true)" for name, it in values.items()))
+    stage.until(f"{WAITING}; {EFFECTS}", "0" + " tenant:blue:7MB" * 3)
+    seen = stage.server.query(stage.database, f"SELECT {settings};" * 6, stage.is_pooled)
+    expect("other clients' settings", set(seen.split()), {"service::4MB"})
+
+
+@case(lambda library: library.name.startswith("sqlalchemy"), is_quick=True)
+def the_hooks_of_a_session_run_once_after_the_real_commit(stage):
+    stage.sql(NO_RETRIES)
+    hook = step("after-commit", text="INSERT INTO effects (name) SELECT 'saw:' || count(*) FROM effects")
+    stage.deliver(("a", effect("a1"), hook, inner(effect("a2")), effect("a3")))
+    stage.deliver(("a", step("after-commit", text="SELECT 1 / 0")), ("a", hook, inner(effect("undone")), FAIL))
+    stage.start()
+    stage.until(f"SELECT attempts FROM received_events; {EFFECTS}", "1 a1 a2 a3 saw:3")
+
+
+@case(lambda library: library.name.startswith("sqlalchemy"))
+def an_engine_without_a_pool_needs_no_prepared_statements(stage):
+    stage.server.query(stage.database, "SELECT 1", stage.is_pooled)
+    stage.deliver(*[(str(key), effect("a"), sql("SELECT pg_sleep(0.02)::text")) for key in range(40)])
+    stage.start(NULL_POOL="1", CONCURRENCY=3)
+    stage.until(f"{WAITING}; SELECT count(*) FROM effects", "0 40")
+    expect("errors in the log", "prepared statement" in stage.log(), False)
+
+
+@case(is_package, is_quick=True)
+def a_handler_cannot_send_in_another_transaction_of_its_database(stage):
+    other = f"{stage.database}_other"
+    stage.server.create(other, is_set_up=False)
+    stage.sql(NO_RETRIES)
+    url = stage.urls()[0]
+    stage.deliver(("a", step("elsewhere", url=url)), ("b", step("elsewhere", url=url.replace(stage.database, other))))
+    stage.start()
+    refused = "SELECT key, error ~ 'need the transaction of its event' FROM received_events"
+    stage.until(f"{refused}; SELECT count(*) FROM outbox", "a t 0")
+    expect("the other database's events", stage.server.query(other, "SELECT type FROM outbox"), "Elsewhere")
+
+
+@case(is_package, is_quick=True)
+def a_typed_handler_gets_exact_values_and_an_invalid_payload_names_its_field(stage):
+    stage.sql(NO_RETRIES)
+    account = 1970670598291982290
+    stage.deliver_payloads(("a", {"to": {"account": account}}), ("b", {"to": {"acount": 1}}), event_type="Typed")
+    stage.start(TYPED="1")
+    invalid = "SELECT key, error ~ 'the field to.account of the payload' FROM received_events"
+    stage.until(f"{invalid}; {EFFECTS}", f"b t {account}:first")
+
+    stage.sql("""INSERT INTO received_events_history (fingerprint, variant, partition, record_offset, redeliveries)
+        SELECT received_events_fingerprint(topic, partition, record_offset, id, type),
+            received_events_variant(lane, id, payload, record_time), partition, record_offset, 1
+        FROM (SELECT id, type, topic, partition, record_offset, lane, record_time, '{"to": {"account": 2}}' AS payload
+            FROM received_events) e;
+        UPDATE received_events SET retry_at = now(), payload = '{"to": {"account": 2}}'""")
+    stage.until(f"{WAITING}; {EFFECTS}", f"0 {account}:first 2:redelivery")
+
+
+@case(lambda library: library.language in ("python", "django"), is_quick=True)
+def a_handlers_exit_is_an_ordinary_failure(stage):
+    stage.sql(NO_RETRIES)
+    stage.deliver(("a", effect("undone"), step("exit")))
+    stage.deliver(("b", effect("undone"), step("exit")), event_type="Batch")
+    stage.start()
+    stage.until("SELECT count(*) FROM received_events WHERE error ~* 'exit'", "2")
+    stage.deliver(("c", effect("next")))
+    stage.until(EFFECTS, "next")
+    stage.stop()
+
+
+@case(lambda library: library.language == "node")
+def a_handler_that_ends_the_process_gives_it_a_failures_status(stage):
+    stage.deliver(("a", step("exit")))
+    stage.start()
+    expect("the exit code", stage.exit_code(), 1)
+
+
+@case(lambda library: library.language == "node" and library.has_pool, is_quick=True)
+def an_orm_that_ignores_the_workers_pool_is_refused(stage):
+    stage.deliver(("a", effect("escaped")))
+    stage.start(IGNORES_POOL="1")
+    expect("the exit code", stage.exit_code(), 1)
+    stage.until_logged("ignores the pool")
+    expect("the events and effects", stage.sql(f"{WAITING}; {EFFECTS}"), "1")
+
+
+@case(is_package)
+def a_commit_that_waits_for_a_synchronous_standby_stays_invisible(stage):
+    stage.move_to_new_server()
+    stage.follow()
+    administrator = stage.server.postgres
+    for setting in ["synchronous_commit = local", "synchronous_standby_names = 'unreachable'"]:
+        administrator.query(f"ALTER SYSTEM SET {setting}")
+    administrator.query("SELECT pg_reload_conf()")
+    stage.deliver(("a", sql("SET LOCAL synchronous_commit = on"), effect("a")))
+    stage.start(TIME_LIMIT=1, CONCURRENCY=2)
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    stage.until(f"{waiting} AND query_start < now() - interval '7 s'; {EFFECTS}", "1")
+    stage.stop()
+    expect("the commit after a stop", stage.sql(f"{waiting}; {EFFECTS}"), "1")
+    administrator.query("ALTER SYSTEM RESET synchronous_standby_names")
+    administrator.query("SELECT pg_reload_conf()")
+    wait_for("the commit", lambda: stage.sql(f"{WAITING}; {EFFECTS}") == "0 a")
 
 
 @case()
@@ -281,7 +422,7 @@ def a_handler_can_pause_its_type(stage):
     stage.until(WAITING, "0")
 
 
-@case()
+@case(is_quick=True)
 def a_handler_can_discard_its_event(stage):
     stage.deliver(("a", effect("undone"), step("never", reason="the customer's gone")), ("a", effect("next")))
     stage.start()
@@ -289,7 +430,7 @@ def a_handler_can_discard_its_event(stage):
     stage.until(f"{WAITING}; {EFFECTS}; {discarded}", "0 next a the customer's gone")
 
 
-@case()
+@case(is_quick=True)
 def a_batch_shares_a_transaction_and_keeps_each_keys_order(stage):
     stage.deliver(*[(key, effect(f"{key}{n:02}")) for n in range(20) for key in "abc"], event_type="Batch")
     stage.deliver(("a", effect("a20")))
@@ -327,7 +468,7 @@ def a_given_up_type_needs_no_command(stage):
     expect("advice about the type", "subscription ignore" in stage.log(), False)
 
 
-@case()
+@case(is_quick=True)
 def a_handler_sends_ordinary_values_and_schedules(stage):
     stage.deliver(("7", step("send"), step("remind")))
     stage.start()
@@ -354,7 +495,7 @@ def it_waits_for_the_setup_and_requests_its_types(stage):
     stage.until(BUSY, "1")
     stage.sql("UPDATE received_events_types SET requested_at = NULL")
     requested = "SELECT name FROM received_events_types WHERE requested_at IS NOT NULL ORDER BY name"
-    stage.until(f"{requested}; SELECT last_value % 1000 FROM received_events_worker_version", "Batch OrderPlaced Run 3")
+    stage.until(f"{requested}; SELECT last_value % 1000 FROM received_events_worker_version", "Batch OrderPlaced Run 4")
 
 
 @case()

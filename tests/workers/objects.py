@@ -16,6 +16,7 @@ sys.path.insert(0, str(ROOT / "tests/peers"))
 from harness import run, scratch_folder
 
 ENDED = "must not commit or roll back"
+ELSEWHERE = "need the transaction of its event"
 BESIDE = "other statements of the handler ran beside it"
 # Each library's language and program.
 PROGRAMS = {
@@ -29,16 +30,27 @@ PROGRAMS = {
 }
 # Each handler that commits or discards leaves these effects. All insert `undone` wherever a rollback must follow.
 COMMITTING = {
-    "psycopg": {"tasks inside": "kept", "task group": ""},
-    "sqlalchemy": {"after a cancellation": "kept"},
+    "psycopg": {"tasks inside": "kept", "task group": "", "copy and template": "a; commit; copied"},
+    "sqlalchemy": {
+        "after a cancellation": "kept",
+        "copy": "copied",
+        "failed flush": "kept next",
+        "closed": "kept next",
+        "other database": "kept",
+    },
     "django": {
         "locking iterator": "after:first first",
         "durable": "kept",
         "setting of on_commit": "",
         "after on_commit": "tenant:",
     },
-    "pg": {"callback": "kept"},
-    "drizzle": {"lazy query": "kept", "concurrent commits": "1 2 3", "outcome beside a read": ""},
+    "pg": {"callback": "kept", "concurrent statements": "1 2 3", "not awaited": "sent"},
+    "drizzle": {
+        "lazy query": "kept",
+        "concurrent commits": "1 2 3",
+        "outcome beside a read": "",
+        "not awaited": "sent",
+    },
     "go": {
         "conn savepoint": "kept",
         "conn kept": "",
@@ -69,11 +81,12 @@ COMMITTING = {
 }
 # Each of these fails with such an error, and has no effect, although most ignore the refusal.
 FAILING = {
-    "psycopg": {"beside": BESIDE, "not awaited": "has not awaited", "thread": "time limit"},
-    "sqlalchemy": {"cancelled": "TimeoutError", "routed": "afterwards", "driver rollback": ENDED},
+    "psycopg": {"beside": BESIDE, "not awaited": "has not awaited", "thread": "time limit", "exit of a task": "exit"},
+    "sqlalchemy": {"cancelled": "TimeoutError", "routed": "afterwards", "driver rollback": ENDED}
+    | {"driver commit": ENDED, "ignored flush": "ignored an SQL error", "not awaited": "has not awaited"},
     "django": {"marked": "for a rollback", "overdue": "time limit"},
-    "pg": {"beside": BESIDE, "service's pool": "need a transaction"},
-    "drizzle": {"service's pool": "need a transaction"},
+    "pg": {"beside": BESIDE, "service's pool": ELSEWHERE},
+    "drizzle": {"service's pool": ELSEWHERE},
     "go": {
         "conn commit": ENDED,
         "conn rollback": ENDED,
@@ -106,6 +119,9 @@ FAILING = {
         "payload": "cannot parse the payload",
     },
 }
+NOTE_SENT = """CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+        AS $$ BEGIN INSERT INTO effects (key, name) VALUES (NEW.aggregateid, 'sent'); RETURN NULL; END $$;
+    CREATE TRIGGER note AFTER INSERT ON outbox FOR EACH ROW WHEN (NEW.type = 'Noted') EXECUTE FUNCTION note()"""
 REPORT_TELEMETRY = ["go", "java"]
 # The service's own settings must not weaken a guard.
 URL_PARAMETERS = {"go": ["", "?default_query_exec_mode=exec"], "java": ["", "&autosave=always&cleanupSavepoints=true"]}
@@ -114,8 +130,13 @@ URL_PARAMETERS = {"go": ["", "?default_query_exec_mode=exec"], "java": ["", "&au
 def check(stage, parameters):
     name = stage.library.name
     committing, failing = COMMITTING[name], FAILING[name]
+    if name == "django" and stage.is_pooled:
+        # A hook runs after the commit, so its setting stays with the pooler's session, as in the service's own code.
+        committing = {key: effects for key, effects in committing.items() if key != "after on_commit"}
     stage.server.create(stage.database)
     stage.sql(f"{NO_RETRIES}; ALTER TABLE effects ADD key text DEFAULT current_setting('test.key', true)")
+    stage.sql(NOTE_SENT)
+    stage.server.create(f"{stage.database}_other", is_set_up=False)
     stage.deliver(*[(key,) for key in [*failing, *committing]], event_type="Case")
     if name in REPORT_TELEMETRY:
         stage.deliver(("a",), ("b",), event_type="Batch")
@@ -133,6 +154,8 @@ def check(stage, parameters):
     for key, error in failing.items():
         found = stage.sql(f"SELECT error FROM received_events WHERE key = {literal(key)}")
         expect(f"{key} fails with {found!r}, which has {error!r}", error in found, True)
+    if name == "sqlalchemy":
+        expect("the other database", stage.server.query(f"{stage.database}_other", "SELECT name FROM effects"), "kept")
     expect("effects of failures", stage.sql("SELECT count(*) FROM effects WHERE name = 'undone'"), "0")
 
     if name in REPORT_TELEMETRY:

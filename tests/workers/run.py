@@ -29,15 +29,15 @@ def passes(case, stage):
 
 def main(arguments, folder):
     libraries = [it for it in LIBRARIES if not arguments.names or {it.name, it.language} & set(arguments.names)]
-    languages = dict.fromkeys(library.language for library in libraries)
-    commands = {language: build(arguments.pillion, language, folder / language) for language in languages}
+    services = dict.fromkeys((library.language, library.release) for library in libraries)
+    commands = {service: build(arguments.pillion, *service, folder / "-".join(service)) for service in services}
     routes = {"both": [False, True], "direct": [False], "pgbouncer": [True]}[arguments.route]
     runs = [
         (case, library, is_pooled)
         for library in libraries
         for case in CASES
         for is_pooled in routes
-        if case.applies(library) and arguments.only in case.__name__
+        if case.applies(library) and arguments.only in case.__name__ and (case.is_quick or not arguments.quick)
     ]
     if not runs:
         raise Failed("no case matches")
@@ -46,7 +46,7 @@ def main(arguments, folder):
     with Server(folder / "server", subscription_sql) as server, ThreadPoolExecutor(arguments.jobs) as threads:
 
         def play(case, library, is_pooled):
-            return passes(case, Stage(library, commands[library.language], is_pooled, server, folder))
+            return passes(case, Stage(library, commands[library.language, library.release], is_pooled, server, folder))
 
         results = list(threads.map(play, *zip(*runs, strict=True)))
     if not all(results):
@@ -60,6 +60,7 @@ if __name__ == "__main__":
     choices = sorted({*SERVICES, *(library.name for library in LIBRARIES)})
     parser.add_argument("names", nargs="*", choices=choices, metavar="LANGUAGE|LIBRARY")
     parser.add_argument("--only", default="", help="a part of the cases' names")
+    parser.add_argument("--quick", action="store_true", help="only the cases that run on every push")
     parser.add_argument("--route", choices=["both", "direct", "pgbouncer"], default="both")
     parser.add_argument("--jobs", type=int, default=4)
     options = parser.parse_args()

@@ -12,7 +12,7 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from stage import ROOT, Server, expect
+from stage import LIBRARIES, ROOT, Server, expect
 
 sys.path.insert(0, str(ROOT / "tests/peers"))
 from harness import run, scratch_folder
@@ -47,7 +47,7 @@ CASES = {
     "django": Cases("django_tests.py", outside=["autocommit", "on_commit"], values=["NaN"]),
     "node": Cases(
         "send.mjs",
-        reported=["drizzle", "drizzle nested", "pg pool", "prisma", "prisma extended", "typeorm"],
+        reported=["drizzle", "drizzle nested", "pg pool", "prisma", "prisma extended or nested", "typeorm"],
         unreported=["pg queued BEGIN", "wrapper"],
         outside=["drizzle", "drizzle ended", "pg client", "pg pool", "prisma", "typeorm", "typeorm manager", "wrapper"],
         values=["Error", "function in an array", "hole", "infinity", "invalid Date", "Map", "NaN", "object as a key"]
@@ -82,13 +82,14 @@ EFFECTS = """SELECT string_agg(concat_ws(' ', aggregateid, type, payload, kind),
     SELECT aggregateid, type, payload, NULL FROM pillion.scheduled_events WHERE deliver_at > now() + interval '50 minutes') e"""
 
 
-def check(cases, command, server, tables, is_pooled):
+def check(cases, command, release, server, tables, is_pooled):
     database = "pooled" if is_pooled else "direct"
     server.postgres.query(f"CREATE DATABASE {database} OWNER service")
     server.query(database, tables + PREPARATION)
     place = f"127.0.0.1:{server.port(is_pooled)}/{database}"
     jdbc = f"jdbc:postgresql://{place}?user=service&prepareThreshold=0"  # PgBouncer may not keep prepared statements.
-    output = run(command, {"DATABASE_URL": f"postgresql://service@{place}", "JDBC_DATABASE_URL": jdbc})
+    variables = {"DATABASE_URL": f"postgresql://service@{place}", "JDBC_DATABASE_URL": jdbc, "RELEASE": release}
+    output = run(command, variables)
 
     refusals = [line.removeprefix("refused: ") for line in output.splitlines() if line.startswith("refused: ")]
     expected = [f"{operation} with {name}" for name in cases.outside for operation in OPERATIONS] + cases.values
@@ -105,17 +106,17 @@ def expect_same(description, found, expected):
     expect(description, sorted(found), sorted(expected))
 
 
-def main(pillion, language, folder):
+def main(pillion, language, release, folder):
     cases, service = CASES[language], folder / "service"
     service.mkdir()
     build = ROOT / "tests/tests/subscriptions/build_worker.sh"
     program = ROOT / "tests/workers/sending" / cases.file
-    command = run([build, pillion, language, program, service, "libraries"], seconds=1200).splitlines()
+    command = run([build, pillion, language, program, service, release], seconds=1200).splitlines()
     tables = run([pillion, "generate", "test-tables"])
     with Server(folder / "server", "") as server:
         server.postgres.query("ALTER ROLE service CREATEDB; ALTER ROLE service SET search_path = public, pg_catalog")
         for is_pooled in [False, True]:
-            check(cases, command, server, tables, is_pooled)
+            check(cases, command, release, server, tables, is_pooled)
     print(f"{language}: sends only inside a transaction, directly and through PgBouncer", flush=True)
 
 
@@ -123,5 +124,6 @@ if __name__ == "__main__":
     if len(sys.argv) < 2 or not set(sys.argv[2:]) <= set(CASES):
         sys.exit(__doc__)
     for name in sys.argv[2:] or CASES:
-        with scratch_folder() as scratch:
-            main(Path(sys.argv[1]).resolve(), name, scratch)
+        for libraries in dict.fromkeys(library.release for library in LIBRARIES if library.language == name):
+            with scratch_folder() as scratch:
+                main(Path(sys.argv[1]).resolve(), name, libraries, scratch)

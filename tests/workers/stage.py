@@ -32,6 +32,12 @@ class Library:
     name: str
     language: str
     has_pool: bool  # Whether the worker gets the service's pool, engine or settings, instead of a URL.
+    release: str = "libraries"  # The argument of build_worker.sh that installs it.
+
+    @property
+    def is_package(self):
+        """Whether the worker is a package that uses libraries.sql, and so has no copy of the settings."""
+        return self.language in ("python", "django", "node")
 
 
 LIBRARIES = [
@@ -44,7 +50,9 @@ LIBRARIES = [
     Library("django", "django", True),
     Library("pg", "node", False),
     Library("drizzle", "node", True),
+    Library("drizzle-1", "node", True, "newest"),
     Library("prisma", "node", True),
+    Library("prisma-8", "node", True, "newest"),
     Library("pgx", "go", False),
     Library("pgxpool", "go", True),
     Library("database/sql", "go", True),
@@ -76,27 +84,33 @@ def literal(text):
     return "'" + text.replace("'", "''") + "'"
 
 
-def build(pillion, language, folder):
+def build(pillion, language, release, folder):
     """Returns the command of a language's test service."""
     folder.mkdir()
     tests = ROOT / "tests/tests/subscriptions"
     command = [tests / "build_worker.sh", pillion, language, tests / "services" / SERVICES[language], folder]
-    return run([*command, "libraries"], seconds=1200).splitlines()
+    return run([*command, release], seconds=1200).splitlines()
 
 
 class Server:
-    """PostgreSQL behind PgBouncer. Its role `service` is no superuser, and owns each case's database."""
+    """PostgreSQL behind PgBouncer. Its role `service` is no superuser, and owns each case's database.
+
+    PgBouncer is in transaction mode, except for the role `steady`, which has the same privileges.
+    """
 
     def __init__(self, folder, subscription_sql):
         folder.mkdir()
         self.subscription_sql = subscription_sql
         self.postgres = Postgres(folder, ["fsync=off", "max_connections=300"])
         self.postgres.query("CREATE ROLE tenant; CREATE ROLE service LOGIN IN ROLE tenant")
+        self.postgres.query("CREATE ROLE steady LOGIN IN ROLE service")
         (self.pooler_port,) = free_ports(1)
-        (folder / "users.txt").write_text('"service" ""\n')
+        (folder / "users.txt").write_text('"service" ""\n"steady" ""\n')
         # Round robin over several server connections exposes clients that rely on session state.
         (folder / "pgbouncer.ini").write_text(f"""[databases]
 * = host=127.0.0.1 port={self.postgres.port}
+[users]
+steady = pool_mode=session
 [pgbouncer]
 listen_addr = 127.0.0.1
 listen_port = {self.pooler_port}
@@ -257,7 +271,11 @@ class Stage(ExitStack):
 
     def deliver(self, *events, event_type="Run"):
         """Each event is its key, followed by its steps."""
-        rows = (f"({literal(key)}, {literal(json.dumps({'steps': steps}))})" for key, *steps in events)
+        self.deliver_payloads(*[(key, {"steps": steps}) for key, *steps in events], event_type=event_type)
+
+    def deliver_payloads(self, *events, event_type):
+        """Each event is its key and its payload."""
+        rows = (f"({literal(key)}, {literal(json.dumps(payload))})" for key, payload in events)
         self.sql(f"""INSERT INTO received_events (id, type, key, payload, topic, partition, record_offset, lane, record_time)
             SELECT gen_random_uuid(), '{event_type}', key, payload, 'orders', 0, 0, hashtext(key), '2027-03-01 12:00:00.25+00'
             FROM (VALUES {", ".join(rows)}) events (key, payload)""")

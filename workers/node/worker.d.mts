@@ -1,49 +1,78 @@
-// The types of pillion's worker for Node.js, version 3. `pillion generate worker node` writes this file, so do not edit it.
+// The types of pillion's worker for Node.js, version 4. If `pillion generate worker` has written this file, do not edit it.
+/// <reference lib="esnext.disposable" />
 import type pg from "pg";
 
-/** A received event. `Data` is the type of its parsed payload, which the worker does not check. */
-export interface Event<Data = any> {
-  seq: string;
-  topic: string;
-  /** Each event of an outbox has an id and a key. Only a Kafka producer's record can lack them, and then has null. */
+/** A value whose type the service has not declared. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any
+type Untyped = any;
+
+/**
+ * A received event. Each event of an outbox has an id, a type and a key. Only a Kafka producer's record can lack them, and
+ * then has null. The worker sets every field, and the optional ones can be left out of a test's own event.
+ */
+export interface Event<Data = Untyped> {
   id: string;
   type: string | null;
+  topic: string;
   key: string;
-  /** The parsed payload. It is undefined if the payload is not JSON. */
+  /** The parsed payload, or undefined if it is not JSON. An integer that a number would round is a bigint. */
   data: Data;
   /** The payload as text. */
   payload: string | null;
   /** The time at which the event was sent. */
   sentAt: Date;
-  tracingspancontext: string | null;
   /** The number of earlier failures. */
   attempts?: number;
+  /** The reason of the last failure. */
+  error?: string | null;
+  /** Whether an operator has had the event delivered again. */
+  isRedelivery?: boolean;
   /** It is aborted when the worker has ended the attempt, so pass it to calls such as `fetch`. */
   signal?: AbortSignal;
+  headers?: { key: string; value: string | null }[];
+  /** It is `base64` if the record's key and payload are binary. */
+  encoding?: "utf8" | "base64";
+  tracingspancontext: string | null;
+  seq: string;
+  partition?: number;
+  record_offset?: string;
 }
 
+/** A schema of any library that implements Standard Schema, such as Zod, Valibot or ArkType. */
+export interface StandardSchema<Output = unknown> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+  };
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { key: PropertyKey })[] | undefined }[] };
+
 /** Only queries on `db` share the event's transaction. A transaction that they begin becomes a savepoint. */
-export type Handler<Data = any, Db = pg.Client> = (db: Db, event: Event<Data>) => unknown;
+export type Handler<Data = Untyped, Db = pg.Client> = (db: Db, event: Event<Data>) => unknown;
 
 /** A handler that takes several events at once. `batch` creates it. */
-export interface BatchHandler<Data = any, Db = pg.Client> {
+export interface BatchHandler<Data = Untyped, Db = pg.Client> {
   handler(db: Db, events: Event<Data>[]): unknown;
   size: number;
+  schema?: StandardSchema;
 }
 
 /**
  * A handler for each event type, or for the topic of events without a type. Events of other types are set aside until a
  * worker has a handler for them. `Payloads` can give each type's payload, as in `Handlers<{ OrderPlaced: Order }>`.
+ * Only `typed` makes the worker check a payload.
  */
-export type Handlers<Payloads = Record<string, any>, Db = pg.Client> = {
+export type Handlers<Payloads = Record<string, Untyped>, Db = pg.Client> = {
   [Type in keyof Payloads]: Handler<Payloads[Type], Db> | BatchHandler<Payloads[Type], Db>;
 };
 
 /** The caller's transaction: a client of node-postgres, TypeORM's manager, or the one that Prisma or Drizzle passes to its callback. */
 export type Database =
-  | { query(sql: string, values: any[]): Promise<any> }
-  | { $queryRawUnsafe(sql: string, ...values: any[]): Promise<any> }
-  | { query: object; execute(query: any): PromiseLike<any> };
+  | { query(sql: string, values: Untyped[]): Promise<unknown> }
+  | { $queryRawUnsafe(sql: string, ...values: Untyped[]): Promise<unknown> }
+  | { execute(query: Untyped): PromiseLike<unknown> };
 
 /** A key becomes text, so 42 and "42" are the same key. */
 export type Key = string | number | bigint | Date;
@@ -54,7 +83,7 @@ export interface SendOptions {
 }
 
 export interface ScheduleOptions extends SendOptions {
-  /** Whether the event starts a trace of its own, instead of continuing the current one. */
+  /** Whether the event starts a trace of its own, and keeps only the current baggage. */
   newTrace?: boolean;
 }
 
@@ -64,7 +93,7 @@ export interface WorkerOptions<Db = pg.Client> {
   /** The service's pool, instead of `url`. The worker opens connections of its own with the pool's options and hooks. */
   pool?: pg.Pool;
   /**
-   * Creates the object that handlers get as `db`, as in `(pool) => drizzle(pool, { schema })`. It is called once for each
+   * Creates the object that handlers get as `db`, as in `(pool) => drizzle({ client: pool })`. It is called once for each
    * concurrent key, with a pool whose statements run in the current event's transaction.
    */
   orm?: (pool: pg.Pool) => Db | Promise<Db>;
@@ -80,7 +109,7 @@ export interface WorkerOptions<Db = pg.Client> {
   givenUp?: readonly string[];
 }
 
-export interface RunningWorker {
+export interface RunningWorker extends AsyncDisposable {
   /** Stops taking events, and waits for the running handlers. */
   stop(): Promise<void>;
   /** Resolves after a stop. It rejects if the worker ends by itself, which ends the process unless you catch the error. */
@@ -100,15 +129,24 @@ export class Discard extends Error {
   constructor(reason: string);
 }
 
-/** Lets a handler take up to `size` events of its type in one transaction, with each key's events in order. The default size is 100. */
-export function batch<Data = any, Db = pg.Client>(
+/**
+ * Checks each payload before it calls the handler, which gets the schema's output as `event.data`. A payload that does not
+ * fit fails the attempt, and the error names its field.
+ */
+export function typed<Data, Db = pg.Client>(schema: StandardSchema<Data>, handler: Handler<NoInfer<Data>, Db>): Handler<unknown, Db>;
+
+/**
+ * Lets a handler take up to `size` events of its type in one transaction, with each key's events in order. The default size
+ * is 100. With a `schema`, each payload is checked as by `typed`.
+ */
+export function batch<Data = Untyped, Db = pg.Client>(
   handler: (db: Db, events: Event<Data>[]) => unknown,
-  options?: { size?: number },
+  options?: { size?: number; schema?: StandardSchema<Data> },
 ): BatchHandler<Data, Db>;
 
 /**
- * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. It rejects a pool, a client
- * that is outside a transaction, invalid Unicode, and a payload with a value that JSON cannot represent, such as NaN or a Map.
+ * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. It rejects a pool, and a
+ * client outside a transaction. It throws at once for invalid Unicode, and for a value that JSON cannot represent, such as NaN.
  */
 export function emit(db: Database, aggregate: string, key: Key, type: string, payload: unknown, options?: SendOptions): Promise<void>;
 
@@ -127,16 +165,19 @@ export function schedule(
 export function cancel(db: Database, aggregate: string, key: Key, type: string, options?: SendOptions): Promise<boolean>;
 
 /** Handles events until SIGINT or SIGTERM. */
-export function serve<Db = pg.Client>(handlers: Handlers<Record<string, any>, NoInfer<Db>>, options?: WorkerOptions<Db>): Promise<void>;
+export function serve<Db = pg.Client>(handlers: Handlers<Record<string, Untyped>, NoInfer<Db>>, options?: WorkerOptions<Db>): Promise<void>;
 
 /**
  * Like `serve`, but for a process that has other work. It ignores signals. It resolves once the worker has reached its
  * database, or after five seconds, and the worker keeps trying either way.
  */
-export function start<Db = pg.Client>(handlers: Handlers<Record<string, any>, NoInfer<Db>>, options?: WorkerOptions<Db>): Promise<RunningWorker>;
+export function start<Db = pg.Client>(handlers: Handlers<Record<string, Untyped>, NoInfer<Db>>, options?: WorkerOptions<Db>): Promise<RunningWorker>;
 
 /**
  * Makes the current span the parent of the events that this transaction sends or schedules without `emit`. Outside a
  * handler, call it after BEGIN.
  */
 export function shareTraceContext(db: Database): Promise<void>;
+
+// Without this line, the types above that lack `export` would be exported too.
+export {};

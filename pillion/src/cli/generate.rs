@@ -1,5 +1,6 @@
 //! `pillion generate`: files for a service, and completions and manual pages for packages.
 
+mod sources;
 mod worker;
 
 use std::io::Write;

@@ -61,10 +61,10 @@ macro_rules! page_tests {
 }
 
 page_tests! {
-    readme backups clients commands comparison configuration connector debezium deployment erasure failover guarantees
-    installation kafka limits monitoring operations other_setups outbox own_outbox own_worker performance postgres project
-    queues redelivery replica_sets saga security services storage subscriptions tables tested testing timeline tracing
-    troubleshooting without_a_project workers
+    readme backups clients commands comparison configuration connector debezium deployment django erasure failover go
+    guarantees installation java kafka limits monitoring node operations other_setups outbox own_outbox own_worker
+    performance postgres project python queues redelivery replica_sets saga security services storage subscriptions
+    tables tested testing timeline tracing troubleshooting without_a_project workers
 }
 
 fn path_of(test: &str) -> String {

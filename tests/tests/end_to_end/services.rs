@@ -216,6 +216,24 @@ async fn a_generated_worker_replaces_other_contents_only_by_force() -> Result<()
 }
 
 #[tokio::test]
+async fn a_generated_package_replaces_the_single_file_only_by_force() -> Result<()> {
+    for (language, package) in [("python", "events"), ("django", "management/commands/_events")] {
+        let folder = tempfile::tempdir()?;
+        let generate = |flags: &str| Pillion::new(&format!("generate worker {language}{flags}")).current_dir(&folder);
+        let package = folder.path().join(package);
+        let module = package.with_extension("py");
+        fs::create_dir_all(folder.path().join("management/commands"))?;
+        fs::write(&module, "VERSION = 3")?;
+        assert!(generate("").fail().await?.contains("--force"));
+        assert!(module.exists() && !package.exists());
+        generate(" --force").succeed().await?;
+        assert!(!module.exists() && package.join("_adapters/psycopg.py").exists());
+        generate("").succeed().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_test_tables_accept_events_without_replication_or_a_superuser() -> Result<()> {
     let postgres = Server::start_with(&["wal_level=replica"]).await?;
     let client = postgres.connect().await?;

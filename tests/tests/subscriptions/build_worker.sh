@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Usage: build_worker.sh PILLION LANGUAGE FILE FOLDER [traced|libraries]. Copies a service's file into the folder, generates its
+# Usage: build_worker.sh PILLION LANGUAGE FILE FOLDER [traced|libraries|newest]. Copies a service's file into the folder, generates its
 # worker there, builds both, and prints the command, one word per line. `traced` adds OpenTelemetry's instrumentation, and
-# `libraries` adds the language's usual pools and ORMs.
+# `libraries` adds the language's usual pools and ORMs. For Node.js, `newest` adds the ORMs' newest major releases instead.
 set -euo pipefail
 examples=$(cd "$(dirname "${BASH_SOURCE[0]}")/../../../examples" && pwd)
 built=$(realpath -m "${CARGO_TARGET_DIR:-$examples/../target}/workers")
 mkdir -p "$built"
 pillion=$(realpath "$1") language=$2 file=$4/$(basename "$3") extra=${5:-} traced='' libraries=''
 [[ $extra != traced ]] || traced=1
-[[ $extra != libraries ]] || libraries=1
+[[ $extra != libraries && $extra != newest ]] || libraries=1
+lists=$examples/../tests/workers/libraries
 cp "$3" "$file"
 cd "$4"
 "$pillion" generate worker "$language" "$([[ $language == django ]] && echo shop || echo .)"
@@ -28,10 +29,10 @@ python | django)
   (
     flock 9
     [[ -x $venv/bin/pip ]] || python3 -m venv "$venv"
-    "$venv/bin/pip" install --quiet --disable-pip-version-check --no-compile ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
-      ${libraries:+"SQLAlchemy[asyncio]==2.1.11" asyncpg psycopg2-binary pydantic} \
+    "$venv/bin/pip" install --quiet --disable-pip-version-check ${traced:+--requirement "$examples/sql-saga/requirements.txt"} \
+      ${libraries:+--requirement "$lists/python.txt"} \
       --constraint <(sed 's/\[binary]//' "$examples/outbox/django/requirements.txt") Django dj-database-url 'psycopg[binary,pool]' >&2
-  ) 9>"$built/lock"
+  ) 9>"$venv.lock"
   words=(${traced:+"$venv/bin/opentelemetry-instrument"} "$venv/bin/python" -B "$file")
   ;;
 node)
@@ -43,10 +44,22 @@ node)
     node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --module nodenext --target esnext worker.mjs worker.d.mts inventory.mjs "$file" >&2
     words=(env "NODE_PATH=$PWD/node_modules" OTEL_NODE_RESOURCE_DETECTORS=env node --require @opentelemetry/auto-instrumentations-node/register "$file")
   elif [[ -n $libraries ]]; then
-    "${install[@]}" pg@8.23.1 typeorm@1 drizzle-orm@0.45.4 {prisma,@prisma/client,@prisma/adapter-pg}@7.10.1 >&2
-    cp "$examples/../tests/workers/sending/schema.prisma" .
-    # Generating a client does not need the schema engine, which Prisma would download.
-    PRISMA_SCHEMA_ENGINE_BINARY=$(type -P false) CHECKPOINT_DISABLE=1 node_modules/.bin/prisma generate >&2
+    set=node$([[ $extra != newest ]] || echo -newest)
+    mkdir -p "$built/$set"
+    (
+      flock 9
+      cd "$built/$set"
+      ! cmp -s "$lists/$set.json" installed.json || exit 0
+      cp "$lists/$set.json" package.json
+      "${install[@]}" >&2
+      if [[ $set == node ]]; then
+        cp "$lists/../sending/schema.prisma" .
+        # Generating a client does not need the schema engine, which Prisma would download.
+        PRISMA_SCHEMA_ENGINE_BINARY=$(type -P false) CHECKPOINT_DISABLE=1 node_modules/.bin/prisma generate >&2
+      fi
+      cp "$lists/$set.json" installed.json
+    ) 9>"$built/$set.lock"
+    ln -s "$built/$set/node_modules" .
     words=(node "$file")
   else
     "${install[@]}" pg@8.23.1 >&2

@@ -17,8 +17,13 @@ const PATH: [&str; 7] = [
     "docs/subscriptions.md",
 ];
 /// The pages that those send a reader to for everyday tasks and for accidents.
-const LINKED: [&str; 7] = [
+const LINKED: [&str; 12] = [
     "docs/backups.md",
+    "docs/django.md",
+    "docs/go.md",
+    "docs/java.md",
+    "docs/node.md",
+    "docs/python.md",
     "docs/failover.md",
     "docs/installation.md",
     "docs/redelivery.md",

@@ -26,8 +26,10 @@ const handlers = {
       throw new Discard("invalid");
     }),
   "service's pool": () => emit(new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true }), "order", 1, "Sent", {}),
+  "concurrent statements": (db, key) => Promise.all(["1", "2", "3"].map((name) => db.query(insert(key, name)))),
+  "not awaited": (db, key) => void emit(db, "order", key, "Noted", {}),
   beside: (db, key) => Promise.all([transfer(db, key, 300, true), sleep(100).then(() => transfer(db, key, 400, false))]),
   callback: (db, key) => new Promise((resolve) => db.query("BEGIN", () => db.query(insert(key, "kept"), () => db.query("COMMIT", resolve)))),
 };
 
-await serve({ Case: (db, event) => handlers[event.key](db, event.key) }, { orm: process.env.LIBRARY === "drizzle" ? drizzle : undefined });
+await serve({ Case: (db, event) => handlers[event.key](db, event.key) }, { orm: process.env.LIBRARY === "drizzle" ? (pool) => drizzle({ client: pool }) : undefined });

@@ -3,12 +3,13 @@
 import asyncio
 import contextlib
 import os
+import sys
 import time
 
 import sqlalchemy
 from events import Discard, emit, serve
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, declarative_base
 
 URL = os.environ["DATABASE_URL"]
 engine = create_async_engine(
@@ -16,9 +17,20 @@ engine = create_async_engine(
 )
 
 
+other_engine = create_async_engine(
+    f"{engine.url.render_as_string(False)}_other", connect_args={"prepare_threshold": None}
+)
+
+
 class RoutingSession(Session):
-    def get_bind(self, *_, **__):
-        return engine.sync_engine
+    def get_bind(self, *_, bind=None, **__):
+        return bind or engine.sync_engine
+
+
+class Effect(declarative_base()):
+    __tablename__ = "effects"
+    n = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True)
+    key, name = sqlalchemy.Column(sqlalchemy.Text), sqlalchemy.Column(sqlalchemy.Text)
 
 
 def insert(event, name):
@@ -38,6 +50,10 @@ async def discard():
     raise Discard("invalid")
 
 
+async def leave():
+    sys.exit(0)
+
+
 async def with_psycopg(db, event):
     match event["key"]:
         case "beside":
@@ -52,6 +68,15 @@ async def with_psycopg(db, event):
             await db.execute(insert(event, "undone"))
             emit(db, "order", 1, "Lost", {})
             await emit(db, "order", 1, "Sent", {})
+        case "exit of a task":
+            await asyncio.gather(leave())
+        case "copy and template":
+            async with db.cursor().copy("COPY effects (key, name) FROM STDIN") as copy:
+                await copy.write_row([event["key"], "copied"])
+            await db.execute(t"SET app.name = {'a; commit':l}")
+            await db.execute(
+                t"INSERT INTO effects (key, name) VALUES ({event['key']}, current_setting('app.name') || ';')"
+            )
         case "thread":
             await asyncio.to_thread(time.sleep, 3600)
         case "task group":
@@ -72,12 +97,40 @@ async def with_sqlalchemy(session, event):
         case "routed":
             await run(insert(event, "undone"))
             raise LookupError("afterwards")
-        case "driver rollback":
+        case "copy":
+            raw = await (await session.connection()).get_raw_connection()
+            async with raw.driver_connection.cursor().copy("COPY effects (key, name) FROM STDIN") as copy:
+                await copy.write_row([event["key"], "copied"])
+        case "failed flush" | "ignored flush":
+            session.add(Effect(key=event["key"], name="kept"))
+            await session.commit()
+            session.add_all([Effect(n=-1, name="undone"), Effect(n=2**40, name="undone")])
+            with contextlib.suppress(sqlalchemy.exc.DBAPIError):
+                await session.flush()
+            if event["key"] == "failed flush":
+                await session.rollback()
+                session.add(Effect(key=event["key"], name="next"))
+        case "closed":
+            async with session.begin():
+                session.add(Effect(key=event["key"], name="kept"))
+            await run(insert(event, "undone"))
+            await session.close()
+            await run(insert(event, "next"))
+        case "other database":
+            await run(insert(event, "kept"))
+            statement = sqlalchemy.text("INSERT INTO effects (name) VALUES ('kept')")
+            await session.execute(statement, bind_arguments={"bind": other_engine.sync_engine})
+        case "not awaited":
+            await run(insert(event, "undone"))
+            emit(session, "order", 1, "Lost", {})
+        case "driver rollback" | "driver commit":
 
             def roll_back_and_write(sync_session):
-                driver = sync_session.connection().connection
-                driver.rollback()
+                driver = sync_session.connection().connection.dbapi_connection
+                with contextlib.suppress(Exception):
+                    getattr(driver, event["key"].removeprefix("driver "))()
                 driver.cursor().execute(insert(event, "undone"))
+                driver.commit()
 
             await session.run_sync(roll_back_and_write)
 

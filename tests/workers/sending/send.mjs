@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
-import { PrismaPg } from "@prisma/adapter-pg";
-import { PrismaClient } from "@prisma/client";
+import { createRequire } from "node:module";
 import { drizzle } from "drizzle-orm/node-postgres";
 import pg from "pg";
 import { DataSource } from "typeorm";
@@ -9,8 +8,22 @@ import { cancel, emit, schedule } from "./worker.mjs";
 const url = process.env.DATABASE_URL;
 const rollback = new Error("rollback");
 const pool = new pg.Pool({ connectionString: url });
-const prisma = new PrismaClient({ adapter: new PrismaPg({ connectionString: url }) });
+const isNewest = process.env.RELEASE === "newest";
+const prisma = await (isNewest ? prisma8 : prisma7)(new pg.Pool({ connectionString: url, allowExitOnIdle: true }));
 const typeorm = await new DataSource({ type: "postgres", url }).initialize();
+
+async function prisma7(pool) {
+  const [{ PrismaPg }, { PrismaClient }] = await Promise.all([import("@prisma/adapter-pg"), import("@prisma/client")]);
+  const db = new PrismaClient({ adapter: new PrismaPg(pool) });
+  return { db, transaction: (work) => db.$transaction(work), other: (work) => db.$extends({ name: "extension" }).$transaction(work) };
+}
+
+async function prisma8(pool) {
+  const [builder, runtime] = await Promise.all([import("@prisma/orm-postgres/contract-builder"), import("@prisma/orm-postgres/runtime")]);
+  const contract = builder.defineContract({ requiredCapabilities: [...builder.postgres15, ...builder.postgresDriver] }, () => ({ models: {} }));
+  const db = runtime.default({ contract, pg: pool });
+  return { db, transaction: (work) => db.transaction(work), other: (work) => db.transaction((tx) => tx.transaction(work)) };
+}
 
 /** A service's own layer, which hides its driver's state. */
 const wrap = (db) => ({ query: (sql, values) => db.query(sql, values) });
@@ -34,10 +47,10 @@ const transactions = {
   "pg pool": inTransaction,
   "pg queued BEGIN": (work) => inTransaction(work, { awaitsBegin: false }),
   wrapper: (work) => inTransaction((client) => work(wrap(client))),
-  "drizzle nested": (work) => drizzle(pool).transaction((tx) => tx.transaction(work)),
-  "prisma extended": (work) => prisma.$extends({ name: "extension" }).$transaction(work),
-  drizzle: (work) => drizzle(pool).transaction(work),
-  prisma: (work) => prisma.$transaction(work),
+  "drizzle nested": (work) => drizzle({ client: pool }).transaction((tx) => tx.transaction(work)),
+  "prisma extended or nested": prisma.other,
+  drizzle: (work) => drizzle({ client: pool }).transaction(work),
+  prisma: prisma.transaction,
   typeorm: (work) => typeorm.transaction(work),
 };
 
@@ -54,7 +67,7 @@ for (const [name, transaction] of Object.entries(transactions)) {
 
 /** Prints the case if the call fails with such an error. */
 async function attempt(name, call, pattern) {
-  await call().catch((error) => {
+  await Promise.try(call).catch((error) => {
     assert.match(error.message, pattern);
     console.log(`refused: ${name}`);
   });
@@ -65,9 +78,9 @@ const outside = {
   "pg pool": pool,
   "pg client": idleClient,
   wrapper: wrap(pool),
-  drizzle: drizzle(pool),
-  "drizzle ended": await drizzle(pool).transaction(async (tx) => tx),
-  prisma,
+  drizzle: drizzle({ client: pool }),
+  "drizzle ended": await drizzle({ client: pool }).transaction(async (tx) => tx),
+  prisma: prisma.db,
   typeorm,
   "typeorm manager": typeorm.manager,
 };
@@ -102,6 +115,26 @@ for (const [name, transaction] of Object.entries(transactions)) {
   }
 }
 assert.deepEqual([...leaks], []);
+
+// A call that nobody awaits is part of its transaction. Prisma 8 has no way to delay its commit, so there the call rejects.
+for (const name of Object.keys(transactions).filter((name) => name !== "wrapper")) {
+  let sending;
+  await transactions[name](async (db) => {
+    sending = emit(db, "order", "unawaited", "Sent", {}).then(() => "sent", () => "rejected");
+  });
+  const outcome = [await sending, (await pool.query("DELETE FROM pillion.outbox WHERE aggregateid = 'unawaited'")).rowCount];
+  assert.deepEqual(outcome, isNewest && name.startsWith("prisma") ? ["rejected", 0] : ["sent", 1], name);
+}
+
+// A late call must not join the next transaction of the same connection. The build for CommonJS has its own classes.
+const single = new pg.Pool({ connectionString: url, max: 1 });
+for (const create of [drizzle, createRequire(import.meta.url)("drizzle-orm/node-postgres").drizzle]) {
+  const db = create({ client: single });
+  await assert.rejects(db.transaction((tx) => emit(tx, "order", "refused", "Sent", {}).then(() => Promise.reject(rollback))), rollback);
+  const ended = await db.transaction(async (tx) => tx);
+  await db.transaction(() => assert.rejects(emit(ended, "order", "refused", "Sent", {}), /has ended/));
+}
+await single.end();
 
 const invalidValues = {
   NaN: NaN,
@@ -154,4 +187,4 @@ const checkOrdinaryValues = async (db) => {
 };
 await assert.rejects(inTransaction(checkOrdinaryValues), rollback);
 
-await Promise.all([pool.end(), prisma.$disconnect(), typeorm.destroy()]);
+await Promise.all([pool.end(), typeorm.destroy()]);

@@ -14,6 +14,7 @@ import psycopg
 import psycopg2
 import psycopg_pool
 import pydantic
+import pytest
 import sqlalchemy
 from events import cancel, connect, emit, schedule
 from sqlalchemy import orm
@@ -206,6 +207,40 @@ def send_invalid_values():
         db.execute("SELECT")
 
 
+async def send_without_await():
+    """Each order must commit together with its event, or not at all."""
+    with connect() as db:
+        db.execute("CREATE TABLE placed (name text)")
+    insert = "INSERT INTO placed VALUES ('{}')"
+    async with await psycopg.AsyncConnection.connect(URL) as db:
+        emit(db, "order", "psycopg", "Unawaited", {})
+        emit(db, "order", "psycopg", "Unawaited", {})
+        await db.execute(insert.format("psycopg"))
+    db = await asyncpg.connect(URL, **ASYNCPG)
+    with contextlib.suppress(asyncpg.InterfaceError):
+        async with db.transaction():
+            await db.execute(insert.format("asyncpg"))
+            emit(db, "order", "asyncpg", "Unawaited", {})
+    db.terminate()
+
+    pooled_engine = create_async_engine(engine.url, connect_args={"prepare_threshold": None})
+    for db in [AsyncSession(async_engine), pooled_engine.connect()]:
+        with pytest.raises(RuntimeError, match="has not awaited"):
+            async with db:
+                await db.execute(sqlalchemy.text(insert.format("sqlalchemy")))
+                emit(db, "order", "sqlalchemy", "Unawaited", {})
+                await db.commit()
+    # The next user of the same connection commits.
+    async with pooled_engine.begin() as db:
+        await db.execute(sqlalchemy.text("SELECT"))
+
+    with connect() as db:
+        sent = db.execute(
+            "DELETE FROM pillion.outbox WHERE type = 'Unawaited' RETURNING aggregateid AS name"
+        ).fetchall()
+        assert sent == db.execute("TABLE placed").fetchall() * 2 == [{"name": "psycopg"}] * 2, sent
+
+
 def check_payloads_from_a_flush_hook():
     """Nothing of this commits."""
     at = datetime(2027, 3, 1, tzinfo=UTC)
@@ -225,6 +260,7 @@ def check_payloads_from_a_flush_hook():
 for commits in (True, False):
     asyncio.run(send_with_each_library(commits))
     asyncio.run(send_in_less_obvious_transactions(commits))
+asyncio.run(send_without_await())
 send_invalid_values()
 asyncio.run(send_outside_with_each_library())
 check_payloads_from_a_flush_hook()

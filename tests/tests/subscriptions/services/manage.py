@@ -6,6 +6,7 @@ import re
 import sys
 import threading
 import time
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from uuid import UUID
@@ -18,7 +19,7 @@ from django.conf import settings
 from django.core.management import execute_from_command_line
 from django.db import connections, models, transaction
 from django.db.backends.signals import connection_created
-from shop.management.commands.handle_events import Batch, Discard, RetryAfter, Worker, cancel, emit, schedule
+from shop.management.commands.handle_events import Batch, Discard, Event, RetryAfter, Worker, cancel, emit, schedule
 
 EMBEDDED_URL = os.getenv("EMBEDDED_URL")
 ALIAS = "other" if EMBEDDED_URL else "default"
@@ -61,6 +62,33 @@ def remind(key):
     emit("invoice", key, "Reminded", [cancel("reminder", key, "Cancelled") for _ in range(2)])
 
 
+def send_elsewhere(url):
+    connections.settings["elsewhere"] = connections.configure_settings({"default": dj_database_url.parse(url)})[
+        "default"
+    ]
+    try:
+        with transaction.atomic("elsewhere"):
+            emit("invoice", 1, "Elsewhere", {}, using="elsewhere")
+    finally:
+        connections["elsewhere"].close()
+        del connections["elsewhere"]
+
+
+@dataclass
+class Recipient:
+    account: int
+
+
+@dataclass
+class Transfer:
+    to: Recipient
+
+
+async def transfer(event: Event[Transfer]):
+    delivery = "redelivery" if event["is_redelivery"] else "first"
+    await sync_to_async(sql)(f"INSERT INTO effects (name) VALUES ('{event['data'].to.account}:{delivery}')")
+
+
 def run_step(step, event):
     match step["do"]:
         case "sql":
@@ -90,6 +118,10 @@ def run_step(step, event):
             print("released", file=sys.stderr, flush=True)
         case "freeze":
             re.match("(a+)+b", "a" * 100)
+        case "exit":
+            sys.exit(0)
+        case "elsewhere":
+            send_elsewhere(step["url"])
         case "values":
             request = threading.Thread(target=store, args=["service"])
             request.start()
@@ -125,6 +157,8 @@ handlers = {
     "Batch": Batch(run_batch, size=int(os.getenv("BATCH_SIZE", "10"))),
     "OrderPlaced": lambda event: emit("invoice", event["key"], "InvoiceCreated", event["data"]),
 }
+if os.getenv("TYPED"):
+    handlers["Typed"] = transfer
 connection_created.connect(prepare)
 if EMBEDDED_URL:
     settings.configure(DATABASES={"default": {}, ALIAS: dj_database_url.parse(EMBEDDED_URL)})

@@ -2,10 +2,10 @@
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import pg from "pg";
-import { Discard, RetryAfter, batch, cancel, emit, schedule, serve, start } from "./worker.mjs";
+import { Discard, RetryAfter, batch, cancel, emit, schedule, serve, start, typed } from "./worker.mjs";
 
 const { LIBRARY = "pg", CONCURRENCY = "1", TIME_LIMIT = "60", BATCH_SIZE = "10", GIVEN_UP } = process.env;
-const { CONNECT_SQL, ISOLATION, DATABASE_URL, EMBEDDED_URL, RELEASE_FILE = "" } = process.env;
+const { CONNECT_SQL, ISOLATION, DATABASE_URL, EMBEDDED_URL, TYPED, RELEASE_FILE = "" } = process.env;
 const VALUES = "INSERT INTO stored VALUES ($1, $2, $3, $4, $5)";
 
 /**
@@ -34,9 +34,9 @@ const libraries = {
   async drizzle() {
     const { drizzle } = await load("drizzle-orm/node-postgres");
     const { pgTable, text, date, timestamp, jsonb } = await load("drizzle-orm/pg-core");
-    const stored = pgTable("stored", { caller: text(), dueOn: date({ mode: "date" }), dueAt: timestamp(), note: text(), details: jsonb() });
+    const stored = pgTable("stored", { caller: text(), dueOn: date("due_on", { mode: "date" }), dueAt: timestamp("due_at"), note: text(), details: jsonb() });
     return {
-      orm: (pool) => drizzle(pool, { schema: { stored }, casing: "snake_case" }),
+      orm: (pool) => drizzle({ client: pool }),
       sql: (db, statement) => db.execute(statement),
       store: (db, [caller, dueOn, dueAt, note, details]) => db.insert(stored).values({ caller, dueOn, dueAt, note, details }),
       inner: (db, work) => db.transaction(work),
@@ -49,6 +49,20 @@ const libraries = {
       sql: (db, text) => db.$executeRawUnsafe(text),
       store: (db, [caller, due_on, due_at, note, details]) => db.stored.create({ data: { caller, due_on, due_at, note, details } }),
       inner: (db, work) => db.$transaction(work, { maxWait: 60_000, timeout: 60_000 }),
+    };
+  },
+  "drizzle-1": () => libraries.drizzle(),
+  async "prisma-8"() {
+    const [builder, runtime] = await Promise.all([load("@prisma/orm-postgres/contract-builder"), load("@prisma/orm-postgres/runtime")]);
+    const contract = builder.defineContract({ requiredCapabilities: [...builder.postgres15, ...builder.postgresDriver] }, () => ({ models: {} }));
+    /** @type {(db: any, strings: readonly string[], ...values: unknown[]) => Promise<unknown>} */
+    const execute = (db, strings, ...values) => db.execute(db.raw.sql(Object.assign([...strings], { raw: strings }), ...values).affectedCount().build());
+    return {
+      orm: (pool) => runtime.default({ contract, pg: pool }),
+      sql: (db, text) => execute(db, [text]),
+      store: (db, [caller, dueOn, dueAt, note, details]) =>
+        execute(db, ["INSERT INTO stored VALUES (", ", ", "::date, ", "::timestamptz, ", ", ", "::jsonb)"], caller, dueOn.toISOString(), dueAt.toISOString(), note, JSON.stringify(details)),
+      inner: (db, work) => db.transaction(work),
     };
   },
 };
@@ -88,6 +102,18 @@ const steps = {
     while (!existsSync(RELEASE_FILE));
   },
   block: (_, { seconds }) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, seconds * 1000),
+  exit: () => process.exit(0),
+  async elsewhere(_, { url }) {
+    const other = new pg.Client(url);
+    await other.connect();
+    try {
+      await other.query("BEGIN");
+      await emit(other, "invoice", 1, "Elsewhere", {});
+      await other.query("COMMIT");
+    } finally {
+      await other.end();
+    }
+  },
   async values(db) {
     const due = new Date("2027-03-01T00:00:00+01:00");
     await library.store(library.orm?.(pool) ?? pool, ["service", due, due, "paid", { total: 30 }]);
@@ -121,8 +147,18 @@ const handlers = {
   OrderPlaced: (db, event) => emit(db, "invoice", event.key, "InvoiceCreated", event.data),
 };
 
+if (TYPED) {
+  const { z } = await load("zod");
+  /** @type {import("./worker.mjs").Handler<any, any>} */
+  const transfer = (db, { data, isRedelivery }) =>
+    library.sql(db, `INSERT INTO effects (name) VALUES ('${data.to.account}:${isRedelivery ? "redelivery" : "first"}')`);
+  Object.assign(handlers, { Typed: typed(z.object({ to: z.object({ account: z.bigint().or(z.int()) }) }), transfer) });
+}
+
+/** @type {typeof library.orm} */
+const orm = process.env.IGNORES_POOL ? () => library.orm?.(pool) : library.orm;
 const options = {
-  ...(library.orm ? { pool, orm: library.orm } : { url: EMBEDDED_URL }),
+  ...(orm ? { pool, orm } : { url: EMBEDDED_URL }),
   concurrency: Number(CONCURRENCY),
   timeLimitMs: 1000 * Number(TIME_LIMIT),
   givenUp: GIVEN_UP ? [GIVEN_UP] : [],

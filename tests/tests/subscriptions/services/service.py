@@ -5,6 +5,7 @@ Its steps are coroutines. With a synchronous library, they never suspend.
 
 import asyncio
 import contextlib
+import functools
 import inspect
 import multiprocessing
 import os
@@ -12,12 +13,13 @@ import re
 import sys
 import threading
 import time
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from uuid import UUID
 
 import psycopg
-from events import Batch, Discard, RetryAfter, Worker, cancel, connect, emit, schedule, serve
+from events import Batch, Discard, Event, RetryAfter, Worker, cancel, connect, emit, schedule, serve
 
 LIBRARY = os.getenv("LIBRARY", "psycopg")
 IS_ASYNC = "async" in LIBRARY
@@ -89,6 +91,9 @@ class SqlAlchemy:
             arguments = {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
             arguments["prepared_statement_name_func"] = lambda: f"s{os.urandom(8).hex()}"
         options = {"connect_args": arguments, "pool_size": 1, "max_overflow": 0}
+        if os.getenv("NULL_POOL"):
+            names = {name: it for name, it in arguments.items() if name == "prepared_statement_name_func"}
+            options = {"connect_args": names, "poolclass": sa.NullPool}
         if level := os.getenv("ISOLATION"):
             options["isolation_level"] = level
         url = URL.replace("postgresql:", f"postgresql+{driver}:")
@@ -100,6 +105,17 @@ class SqlAlchemy:
         def prepare(connection, _):
             connection.cursor().execute(os.getenv("CONNECT_SQL", "SELECT 1"))
             connection.commit()
+
+        if begin_sql := os.getenv("BEGIN_SQL"):
+            sa.event.listen(
+                engine.sync_engine if IS_ASYNC else engine, "begin", lambda db: db.exec_driver_sql(begin_sql)
+            )
+
+        @sa.event.listens_for(orm.Session, "after_commit")
+        def run_jobs(session):
+            for text in session.info.get("jobs", []):
+                with connect(URL) as job:
+                    job.execute(text)
 
         class Stored(orm.declarative_base()):
             __tablename__ = "stored"
@@ -204,6 +220,13 @@ async def run_step(db, step, event):
             threading.Event().wait(step["seconds"])
         case "fork":
             fork()
+        case "exit":
+            sys.exit(0)
+        case "after-commit":
+            db.info.setdefault("jobs", []).append(step["text"])
+        case "elsewhere":
+            with connect(step["url"]) as other, other.transaction():
+                emit(other, "invoice", 1, "Elsewhere", {})
         case "values":
             await library.store_as_service()
             await library.store(db, "handler")
@@ -233,8 +256,23 @@ async def reply(db, event):
     await resolved(emit(db, "invoice", event["key"], "InvoiceCreated", event["data"]))
 
 
+@dataclass
+class Recipient:
+    account: int
+
+
+@dataclass
+class Transfer:
+    to: Recipient
+
+
+async def transfer(db, event: Event[Transfer]):
+    delivery = "redelivery" if event["is_redelivery"] else "first"
+    await library.sql(db, f"INSERT INTO effects (name) VALUES ('{event['data'].to.account}:{delivery}')")
+
+
 def as_handler(function):
-    return function if IS_ASYNC else lambda db, event: run_blocking(function(db, event))
+    return function if IS_ASYNC else functools.wraps(function)(lambda db, event: run_blocking(function(db, event)))
 
 
 async def share_event_loop(worker):
@@ -247,6 +285,8 @@ handlers = {
     "Batch": Batch(as_handler(run_batch), size=int(os.getenv("BATCH_SIZE", "10"))),
     "OrderPlaced": as_handler(reply),
 }
+if os.getenv("TYPED"):
+    handlers["Typed"] = as_handler(transfer)
 options = library.options() | {
     "concurrency": int(os.getenv("CONCURRENCY", "1")),
     "time_limit": float(os.getenv("TIME_LIMIT", "60")),

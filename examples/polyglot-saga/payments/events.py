@@ -1,1 +1,0 @@
-../../../workers/python/events.py

@@ -1,1 +1,0 @@
-"""The files of a Django app's folder `management/commands`."""

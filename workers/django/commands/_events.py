@@ -1,1 +1,0 @@
-../../python/events.py

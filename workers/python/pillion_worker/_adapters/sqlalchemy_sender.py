@@ -1,0 +1,83 @@
+# mypy: disable-error-code="import-not-found"
+"""Sends with a session or a connection of SQLAlchemy."""
+
+import inspect
+from collections.abc import Coroutine
+from typing import Any
+from weakref import WeakKeyDictionary
+
+import sqlalchemy
+
+from .._coroutines import resolved
+from .._internals import sqlalchemy_is_flushing
+from .._outbox import Query
+from .base import NoTransaction, Sender, named_for_warning
+from .dbapi import reports_transaction
+
+# The async calls of each session or connection that have not been awaited yet.
+_unawaited: WeakKeyDictionary[object, list[Any]] = WeakKeyDictionary()
+
+
+class SqlAlchemySender(Sender):
+    def __init__(self, db: Any) -> None:
+        # An engine and a sessionmaker cannot run a statement.
+        if not hasattr(db, "execute"):
+            raise NoTransaction
+        self._is_session = hasattr(db, "flush")
+        # Calling a scoped session returns the current one.
+        self._db = db() if self._is_session and callable(db) else db
+        self.is_async = inspect.iscoroutinefunction(self._db.execute)
+
+    async def connection(self) -> Any:
+        connection = self._db
+        if self._is_session:
+            # A session may choose its database by the kind of statement.
+            arguments = {"clause": sqlalchemy.text("")}
+            connection = await resolved(self._db.connection(bind_arguments=arguments))
+        return connection.sync_connection if self.is_async else connection
+
+    def reports_transaction(self, connection: Any) -> bool:
+        return reports_transaction(connection.connection.dbapi_connection)
+
+    async def flush(self) -> None:
+        if self._is_session and not sqlalchemy_is_flushing(self._db):
+            await resolved(self._db.flush())
+
+    async def run(self, query: Query) -> bool | None:
+        values = {f"p{index}": value for index, value in enumerate(query.parameters)}
+        statement = sqlalchemy.text(query.sql % tuple(f":{name}" for name in values))
+        result = await resolved(self._db.execute(statement, values))
+        has_row = result.returns_rows and result.first() is not None
+        return bool(has_row) if query.is_question else None
+
+    def start[T](self, sending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+        """SQLAlchemy allows no concurrent statement, so the commit fails instead."""
+        target = self._db.sync_session if self._is_session else self._db.sync_connection
+        if target is None:
+            return sending
+        if target not in _unawaited:
+            _unawaited[target] = []
+            hook = "before_commit" if self._is_session else "commit"
+            sqlalchemy.event.listen(target, hook, _refuse_unawaited)
+        _unawaited[target] = [*filter(_is_unstarted, _unawaited[target]), sending]
+        return named_for_warning(sending)
+
+
+def _is_unstarted(sending: Coroutine[Any, Any, object]) -> bool:
+    return inspect.getcoroutinestate(sending) == inspect.CORO_CREATED
+
+
+def _refuse_unawaited(target: Any) -> None:
+    unstarted = list(filter(_is_unstarted, _unawaited[target]))
+    _unawaited[target] = []
+    if not unstarted:
+        return
+    for sending in unstarted:
+        sending.close()
+    if isinstance(target, sqlalchemy.Connection):
+        # A connection does not roll back after an error of this hook.
+        target.connection.rollback()
+    raise RuntimeError(
+        "the transaction was not committed, because its code has not awaited a call of "
+        "emit, schedule or cancel"
+    )

@@ -1,0 +1,5 @@
+"""The command `handle_events`."""
+
+from ... import Command
+
+__all__ = ["Command"]
