@@ -56,7 +56,6 @@ export type Handler<Data = Untyped, Db = pg.Client> = (db: Db, event: Event<Data
 export interface BatchHandler<Data = Untyped, Db = pg.Client> {
   handler(db: Db, events: Event<Data>[]): unknown;
   size: number;
-  schema?: StandardSchema;
 }
 
 /**
@@ -142,7 +141,12 @@ export function typed<Data, Db = pg.Client>(schema: StandardSchema<Data>, handle
 export function batch<Data = Untyped, Db = pg.Client>(
   handler: (db: Db, events: Event<Data>[]) => unknown,
   options?: { size?: number; schema?: StandardSchema<Data> },
-): BatchHandler<Data, Db>;
+): {
+  // TypeScript infers `Db` from the option `orm` only if the result is a function.
+  (db: Db, events: Event<Data>[]): unknown;
+  handler(db: Db, events: Event<Data>[]): unknown;
+  size: number;
+};
 
 /**
  * Publishes an event to the topic outbox.event.<aggregate> if the caller's transaction commits. It rejects a pool, and a

@@ -88,7 +88,7 @@ fn assert_absent(paths: &[&str], terms: &[&str]) {
 
 #[test]
 fn the_path_to_production_uses_no_kafka_terms() {
-    assert_absent(&[PATH, LINKED].concat(), &KAFKA_TERMS);
+    assert_absent(&[&PATH[..], &LINKED].concat(), &KAFKA_TERMS);
 }
 
 #[test]

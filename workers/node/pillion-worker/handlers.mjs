@@ -4,25 +4,26 @@
 
 /**
  * @typedef {object} Route One handler, and the form in which it gets its events.
- * @property {(db: any, argument: any) => unknown} handler
+ * @property {(db: any, events: Event[]) => unknown} call
  * @property {number} size
  * @property {boolean} isBatch
- * @property {StandardSchema} [schema]
  */
 
 /** @type {typeof import("../worker.mjs").batch} */
-export const batch = (/** @type {any} */ handler, /** @type {any} */ { size = 100, schema } = {}) => {
+export const batch = (handler, { size = 100, schema } = {}) => {
   if (!(Number.isInteger(size) && size > 0 && size <= 10_000)) {
     throw new RangeError("the size of a batch must be between 1 and 10000");
   }
   if (schema !== undefined) requireSchema(schema);
-  return { handler, size, schema };
+  /** @type {typeof handler} */
+  const call = async (db, events) => handler(db, schema ? await Promise.all(events.map((event) => validated(schema, event))) : events);
+  return Object.assign(call, { handler: call, size });
 };
 
 /** @type {typeof import("../worker.mjs").typed} */
 export const typed = (schema, handler) => {
   requireSchema(schema);
-  return async (db, event) => handler(db, withData(event, await validated(schema, event.data)));
+  return async (db, event) => handler(db, await validated(schema, event));
 };
 
 /**
@@ -34,21 +35,16 @@ export function routesOf(handlers) {
   if (entries.length === 0 || !entries.every(([, entry]) => typeof entry === "function" || entry?.size)) {
     throw new TypeError("expected a plain object of handlers, such as { OrderPlaced: handler }");
   }
-  const route = (/** @type {any} */ entry) =>
-    typeof entry === "function" ? { handler: entry, size: 1, isBatch: false } : { ...entry, isBatch: true };
-  return new Map(entries.map(([type, entry]) => [type, route(entry)]));
+  return new Map(entries.map(([type, entry]) => [type, routeOf(entry)]));
 }
 
 /**
- * @param {Route} route
- * @param {unknown} db
- * @param {Event[]} events
+ * @param {any} entry
+ * @returns {Route}
  */
-export async function callHandler({ handler, isBatch, schema }, db, events) {
-  if (schema) {
-    for (const event of events) event.data = await validated(schema, event.data);
-  }
-  return handler(db, isBatch ? events : events[0]);
+function routeOf(entry) {
+  if (entry.size) return { call: entry.handler, size: entry.size, isBatch: true };
+  return { call: (db, [event]) => entry(db, event), size: 1, isBatch: false };
 }
 
 export class InvalidPayload extends Error {
@@ -56,14 +52,16 @@ export class InvalidPayload extends Error {
 }
 
 /**
+ * Returns a copy of the event with the schema's output as its data.
  * @template Output
  * @param {StandardSchema<Output>} schema
- * @param {unknown} data
- * @returns {Promise<Output>}
+ * @param {Event} event
+ * @returns {Promise<Event<Output>>}
  */
-async function validated(schema, data) {
-  const result = await schema["~standard"].validate(data);
-  if (!result.issues) return result.value;
+async function validated(schema, event) {
+  const result = await schema["~standard"].validate(event.data);
+  // A spread would lose the signal.
+  if (!result.issues) return Object.defineProperty({ ...event, data: result.value }, "signal", { value: event.signal });
   const [{ path = [], message }] = result.issues;
   const field = Array.from(path, (part) => String(typeof part === "object" ? part.key : part)).join(".");
   throw new InvalidPayload(`${field && `the field ${field} of `}the payload is invalid: ${message}`);
@@ -74,15 +72,4 @@ function requireSchema(schema) {
   if (typeof schema?.["~standard"]?.validate !== "function") {
     throw new TypeError("expected a Standard Schema, such as one of Zod, Valibot or ArkType");
   }
-}
-
-/**
- * Copies an event, whose `signal` a spread would lose.
- * @template Data
- * @param {Event} event
- * @param {Data} data
- * @returns {Event<Data>}
- */
-function withData(event, data) {
-  return Object.defineProperty({ ...event, data }, "signal", { value: event.signal });
 }

@@ -3,7 +3,6 @@ import console from "node:console";
 import { adapterFor, isOrm } from "./adapters/index.mjs";
 import { Attempt } from "./attempt.mjs";
 import { toEvent } from "./event.mjs";
-import { callHandler } from "./handlers.mjs";
 import { HandlerPool } from "./lending.mjs";
 import { outcomeOf } from "./outcomes.mjs";
 import { Measurement } from "./telemetry.mjs";
@@ -106,7 +105,7 @@ export class Slot {
         await untraced(() => connection.run("SELECT set_config('pillion.taken_context', $1, true)", values));
       }
       noteProgress();
-      await attempt.call((db) => callHandler(route, db, events));
+      await attempt.call((db) => route.call(db, events));
       noteProgress();
       attempt.finish();
       const isSpent = attempt.guard.mayHaveChangedSession;

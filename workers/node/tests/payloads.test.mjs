@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { z } from "zod";
 import { parsePayload } from "../pillion-worker/event.mjs";
-import { callHandler, routesOf } from "../pillion-worker/handlers.mjs";
+import { routesOf } from "../pillion-worker/handlers.mjs";
 import { batch, emit, typed } from "../worker.mjs";
 
 test("an integer that a number would round becomes a bigint", () => {
@@ -31,12 +31,12 @@ const routes = routesOf({
 for (const [name, route] of routes) {
   test(`a typed ${name} handler gets the schema's output`, async () => {
     const given = Object.defineProperty({ data: { lines: [{ due: "2027-03-01" }] } }, "signal", { value: "signal" });
-    const [event] = await callHandler(route, {}, [given]);
+    const [event] = await route.call({}, [given]);
     assert.deepEqual([event.data, event.signal], [{ lines: [{ due: new Date("2027-03-01") }] }, "signal"]);
   });
 
   test(`a payload that does not fit a typed ${name} handler names its field`, async () => {
-    await assert.rejects(callHandler(route, {}, [{ data: { lines: [{ due: "never" }] } }]), /the field lines.0.due of the payload/);
-    await assert.rejects(callHandler(route, {}, [{ data: null }]), /InvalidPayload: the payload is invalid/);
+    await assert.rejects(route.call({}, [{ data: { lines: [{ due: "never" }] } }]), /the field lines.0.due of the payload/);
+    await assert.rejects(route.call({}, [{ data: null }]), /InvalidPayload: the payload is invalid/);
   });
 }

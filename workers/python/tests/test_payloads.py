@@ -1,3 +1,4 @@
+# ruff: noqa: UP037 (Users also write annotations as strings.)
 import enum
 import json
 import math
@@ -122,7 +123,7 @@ type Placed = Event[Order]
 
 
 def test_a_handlers_annotation_declares_its_payload():
-    def plain(db: "Fraction", event: Event[Order]): ...
+    def plain(db: Fraction, event: Event[Order]): ...
     def quoted(db: "Fraction", event: "Event[Order]"): ...
     def aliased(db, event: Placed): ...
     def of_batch(db, events: list[Event[Order]]): ...
@@ -141,7 +142,9 @@ def test_a_handler_need_not_declare_its_payload():
 
 
 def test_a_declared_type_that_does_not_exist_is_refused():
-    def handler(db, event: "Event[Fraction]"): ...
+    def plain(db, event: Event[Fraction]): ...
+    def quoted(db, event: "Event[Fraction]"): ...
 
-    with pytest.raises(TypeError, match="TYPE_CHECKING"):
-        declared_payload_type(handler)
+    for handler in [plain, quoted]:
+        with pytest.raises(TypeError, match="TYPE_CHECKING"):
+            declared_payload_type(handler)
