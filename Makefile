@@ -331,7 +331,7 @@ test-kubernetes: ## Run the manifests and the chart through rollouts and full an
 	python3 tests/kubernetes/run.py $(ONLY)
 
 ##@ Benchmarks
-.PHONY: build-bench bench bench-console bench-fan-out bench-workers bench-backlogs bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
+.PHONY: build-bench bench bench-console bench-fan-out bench-workers bench-adapters bench-backlogs bench-view bench-compare bench-chart bench-cdc bench-capture bench-tracing bench-features bench-replicas bench-overhead bench-slow-disk bench-delivery bench-scaling bench-recovery bench-memory bench-backups backlog
 
 build-bench: ## Build the optimized binary and the load generator
 	$(CARGO) build --release --package pillion --package pillion-bench
@@ -382,6 +382,11 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 bench-workers: ## Measure each worker's events per second beside Graphile Worker, with single events and with batches; ROUNDS=3, ONLY="node go", PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)
 	@BENCHMARK=workers.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--languages $(ONLY))
+
+bench-adapters: ## Measure the round trips and the rate of each driver and ORM in Python and Node.js; BEFORE=program compares an earlier release, ROUNDS=3, ONLY="pg django", PILLION=program
+	@test -n "$(PILLION)" || $(build-debug)
+	@BENCHMARK=adapters.py tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(BEFORE),--before $(BEFORE)) \
+		$(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--libraries $(ONLY))
 
 bench-backlogs: ## Measure the pages and CPU time of a take beside each kind of backlog; BASELINE=program compares another build, PILLION=program
 	@test -n "$(PILLION)" || $(build-debug)

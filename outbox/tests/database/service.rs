@@ -58,6 +58,7 @@ pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result
         include_str!("../../../cdc/src/subscription/queue.sql"),
         include_str!("../../../cdc/src/subscription/types.sql"),
         include_str!("../../../cdc/src/subscription/workers.sql"),
+        include_str!("../../../cdc/src/subscription/sessions.sql"),
         include_str!("../../../cdc/src/subscription/outcomes.sql"),
         include_str!("../../../cdc/src/subscription/revision.sql"),
     )

@@ -156,11 +156,7 @@ impl Arguments {
         {
             address.keep_receiver_port(view.address().port())?;
         }
-        if let Some((file, kept)) = self.configuration.config.first().zip(kept.as_ref())
-            && let Err(error) = super::project::link_data_directory(file, kept)
-        {
-            tracing::warn!(%error, "other commands will find the databases only if you set their variables");
-        }
+        self.link_project(kept.as_deref());
         let mut postgres = tokio::select! {
             () = stop.cancelled() => return Ok(()),
             started = EmbeddedPostgres::start(options) => started?,
@@ -209,6 +205,15 @@ impl Arguments {
         };
         let outcome = served.await;
         outcome.and(postgres.stop().await)
+    }
+
+    /// Lets the commands in the project's folder find a run with `--data-dir`.
+    fn link_project(&self, data_directory: Option<&Path>) {
+        if let Some((file, directory)) = self.configuration.config.first().zip(data_directory)
+            && let Err(error) = super::project::link_data_directory(file, directory)
+        {
+            tracing::warn!(%error, "other commands will find the databases only if you set their variables");
+        }
     }
 
     /// The lines of `.pillion-dev/env`, except for the broker's address.

@@ -307,7 +307,7 @@ fn the_help_lists_every_command_once() {
 
 #[test]
 fn every_command_that_uses_a_deployment_takes_its_file() {
-    let independent = ["demo", "version", "generate", "profile", "security init", "config keys"];
+    let independent = ["demo", "version", "generate", "test", "profile", "security init", "config keys"];
     for (name, command) in commands("", &CommandLine::whole()) {
         let has_flag = command.get_arguments().any(|flag| flag.get_long() == Some("config"));
         assert!(has_flag || command.has_subcommands() || independent.iter().any(|it| name.starts_with(it)), "{name}");

@@ -234,6 +234,21 @@ async fn a_generated_package_replaces_the_single_file_only_by_force() -> Result<
 }
 
 #[tokio::test]
+async fn the_setup_replaces_an_outdated_function_for_sending_but_not_a_services_own() -> Result<()> {
+    let postgres = Server::start().await?;
+    let client = postgres.connect().await?;
+    let sql = Pillion::new("generate test-tables").succeed().await?;
+    let changes = "CREATE OR REPLACE FUNCTION pillion.cancel(aggregate text, key text, event_type text) RETURNS boolean RETURN true;
+        DROP FUNCTION pillion.emit; CREATE FUNCTION pillion.emit(own text) RETURNS text RETURN own";
+    client.batch_execute(&format!("{sql}{changes}; {sql}")).await?;
+    let results =
+        "SELECT pillion.cancel('a', '1', 'Late'), pillion.emit('own'), count(*) FROM pg_proc WHERE proname = 'emit'";
+    let row = client.query_one(results, &[]).await?;
+    assert_eq!((row.get(0), row.get(1), row.get(2)), (false, "own", 1_i64));
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_test_tables_accept_events_without_replication_or_a_superuser() -> Result<()> {
     let postgres = Server::start_with(&["wal_level=replica"]).await?;
     let client = postgres.connect().await?;

@@ -14,6 +14,24 @@ fn in_topic(topic: &str, words: &str) -> Vec<ProducerRecord> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_library_learns_that_an_event_is_a_redelivery_and_not_just_a_retry() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.produce("a1#1:Placed b1#2:Placed").await?;
+    let _running = scene.subscribe(&[])?;
+    scene.until_received("a1 b1").await?;
+    let retry =
+        "SELECT received_events_fail(seq, 'busy') FROM received_events; UPDATE received_events SET retry_at = now()";
+    scene.database.batch_execute(retry).await?;
+    let take =
+        "BEGIN; SELECT is_redelivery FROM received_events_start('{Placed}', NULL, 60); CLOSE pillion_attempt; COMMIT;";
+    assert_eq!(words(&scene.database, &take.repeat(2)).await?, "f f");
+
+    scene.command("redeliver billing --id 2 --yes").succeed().await?;
+    assert_eq!(words(&scene.database, take).await?, "t");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_chosen_events_are_handled_again() -> Result<()> {
     let scene = Scene::start().await?;
     let now_ms = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;

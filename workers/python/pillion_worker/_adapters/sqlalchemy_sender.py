@@ -4,7 +4,6 @@
 import inspect
 from collections.abc import Coroutine
 from typing import Any
-from weakref import WeakKeyDictionary
 
 import sqlalchemy
 
@@ -14,8 +13,8 @@ from .._outbox import Query
 from .base import NoTransaction, Sender, named_for_warning
 from .dbapi import reports_transaction
 
-# The async calls of each session or connection that have not been awaited yet.
-_unawaited: WeakKeyDictionary[object, list[Any]] = WeakKeyDictionary()
+# This attribute of a session or connection has its async calls that were not awaited.
+_UNAWAITED = "_pillion_unawaited"
 
 
 class SqlAlchemySender(Sender):
@@ -55,21 +54,21 @@ class SqlAlchemySender(Sender):
         target = self._db.sync_session if self._is_session else self._db.sync_connection
         if target is None:
             return sending
-        if target not in _unawaited:
-            _unawaited[target] = []
+        if not hasattr(target, _UNAWAITED):
             hook = "before_commit" if self._is_session else "commit"
             sqlalchemy.event.listen(target, hook, _refuse_unawaited)
-        _unawaited[target] = [*filter(_is_unstarted, _unawaited[target]), sending]
+        setattr(target, _UNAWAITED, [*_unstarted(target), sending])
         return named_for_warning(sending)
 
 
-def _is_unstarted(sending: Coroutine[Any, Any, object]) -> bool:
-    return inspect.getcoroutinestate(sending) == inspect.CORO_CREATED
+def _unstarted(target: object) -> list[Coroutine[Any, Any, object]]:
+    sendings = getattr(target, _UNAWAITED, [])
+    state = inspect.getcoroutinestate
+    return [sending for sending in sendings if state(sending) == inspect.CORO_CREATED]
 
 
 def _refuse_unawaited(target: Any) -> None:
-    unstarted = list(filter(_is_unstarted, _unawaited[target]))
-    _unawaited[target] = []
+    unstarted = _unstarted(target)
     if not unstarted:
         return
     for sending in unstarted:
