@@ -588,6 +588,13 @@ def it_shares_a_process_and_leaves_its_signals_alone(stage):
     expect("the default effect of a signal", (stage.exit_code() != 0, stage.log().count("stopped")), (True, 1))
 
 
+@case(lambda library: library.name in ("psycopg", "django"))
+def a_worker_in_the_background_can_end_its_process_when_it_fails(stage):
+    stage.sql(f"ALTER DATABASE {stage.database} SET default_transaction_isolation = serializable")
+    stage.start(EMBEDDED_URL=stage.urls()[0], CONCURRENCY=2)
+    expect("the exit code", stage.exit_code(), -signal.SIGTERM)
+
+
 @case(lambda library: library.name == "psycopg")
 def the_signal_of_a_forked_child_does_not_stop_it(stage):
     stage.deliver(("a", step("fork")), ("a", sql("SELECT pg_sleep(1)")), ("a", effect("last")))

@@ -2,9 +2,11 @@ import asyncio
 import contextlib
 import dataclasses
 import enum
+import gc
 import inspect
 import math
 import os
+import unittest
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from uuid import UUID, uuid4
@@ -241,6 +243,17 @@ async def send_without_await():
         assert sent == db.execute("TABLE placed").fetchall() * 2 == [{"name": "psycopg"}] * 2, sent
 
 
+def send_after_the_commit():
+    with unittest.TestCase().assertLogs("events", "ERROR") as logs:
+        for end in ["commit", "rollback", "close"]:
+            with orm.Session(engine) as db:
+                db.commit()
+                cancel(db, "order", "nothing", "Kept")
+                getattr(db, end)()
+            gc.collect()
+    assert ["closed without a commit" in line for line in logs.output] == [True], logs.output
+
+
 def check_payloads_from_a_flush_hook():
     """Nothing of this commits."""
     at = datetime(2027, 3, 1, tzinfo=UTC)
@@ -261,6 +274,7 @@ for commits in (True, False):
     asyncio.run(send_with_each_library(commits))
     asyncio.run(send_in_less_obvious_transactions(commits))
 asyncio.run(send_without_await())
+send_after_the_commit()
 send_invalid_values()
 asyncio.run(send_outside_with_each_library())
 check_payloads_from_a_flush_hook()

@@ -2,17 +2,28 @@
 import { types } from "node:util";
 
 /**
+ * Returns the three texts that identify an event.
+ * @param {unknown} aggregate
  * @param {unknown} key
- * @returns {string | null}
+ * @param {unknown} type
  */
-export function keyText(key) {
-  if (key?.toString === Object.prototype.toString) {
+export function selector(aggregate, key, type) {
+  const isName = (/** @type {unknown} */ value) => typeof value === "string" || typeof value === "number";
+  if (!isName(aggregate) || !isName(type) || key === undefined || key === null) {
+    throw new TypeError('expected an aggregate, a key and a type after the transaction, as in emit(tx, "order", 42, "OrderPlaced", payload)');
+  }
+  return [String(aggregate), keyText(key), String(type)];
+}
+
+/** @param {{}} key */
+function keyText(key) {
+  if (key.toString === Object.prototype.toString) {
     throw new TypeError("an object cannot be a key, because it has no text. Pass a string or a number");
   }
   if (typeof key === "number" && !(Math.abs(key) <= Number.MAX_SAFE_INTEGER)) {
     throw new RangeError("the key is a number that JavaScript cannot represent exactly. Pass a string or a bigint");
   }
-  return key instanceof Date ? key.toISOString() : (key?.toString() ?? null);
+  return key instanceof Date ? key.toISOString() : key.toString();
 }
 
 /**

@@ -3,7 +3,7 @@
 // These functions throw at once if an argument is invalid, so that the transaction fails even if nobody awaits them.
 import { adapterFor } from "./adapters/index.mjs";
 import { attempts } from "./current.mjs";
-import { keyText, requireUnicode, toJson } from "./encoding.mjs";
+import { requireUnicode, selector, toJson } from "./encoding.mjs";
 import * as outbox from "./outbox.mjs";
 import { baggageOnly, traceContext, untraced } from "./trace-context.mjs";
 
@@ -11,7 +11,7 @@ import { baggageOnly, traceContext, untraced } from "./trace-context.mjs";
 
 /** @type {typeof import("../worker.mjs").emit} */
 export function emit(db, aggregate, key, type, payload, options) {
-  const event = [aggregate, keyText(key), type, toJson(payload), traceContext()];
+  const event = [...selector(aggregate, key, type), toJson(payload), traceContext()];
   return send(db, outbox.emit(schemaOf(options), event), () => {});
 }
 
@@ -19,13 +19,13 @@ export function emit(db, aggregate, key, type, payload, options) {
 export function schedule(db, aggregate, key, type, payload, when, options) {
   // Without OpenTelemetry's SDK, only the handler's event has the baggage.
   const context = options?.newTrace ? baggageOnly(traceContext() ?? attempts.getStore()?.traceContext) : traceContext();
-  const event = [aggregate, keyText(key), type, toJson(payload), context];
+  const event = [...selector(aggregate, key, type), toJson(payload), context];
   return send(db, outbox.schedule(schemaOf(options), event, when), () => {});
 }
 
 /** @type {typeof import("../worker.mjs").cancel} */
 export function cancel(db, aggregate, key, type, options) {
-  return send(db, outbox.cancel(schemaOf(options), [aggregate, keyText(key), type]), (result) => result === "true");
+  return send(db, outbox.cancel(schemaOf(options), selector(aggregate, key, type)), (result) => result === "true");
 }
 
 /** @type {typeof import("../worker.mjs").shareTraceContext} */

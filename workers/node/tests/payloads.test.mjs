@@ -19,6 +19,8 @@ test("an invalid argument throws before the caller can commit", () => {
   const db = { query: () => assert.fail("nothing may be sent") };
   assert.throws(() => emit(db, "order", 2 ** 60, "Placed", {}), /cannot represent exactly/);
   assert.throws(() => emit(db, "order", 1, "Placed", { total: NaN }), /NaN at "total"/);
+  assert.throws(() => emit(db, "order", "Placed", {}), /an aggregate, a key and a type/);
+  assert.throws(() => emit(db, "order", undefined, "Placed", {}), /an aggregate, a key and a type/);
   assert.throws(() => emit({}, "order", 1, "Placed", {}), /Prisma 7 or 8/);
 });
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import signal
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
@@ -21,12 +22,14 @@ from ._supervisor import ABANDONED_MAX, Supervisor
 
 
 class BaseWorker:
-    def __init__(self, supervisor: Supervisor) -> None:
+    def __init__(self, supervisor: Supervisor, *, ends_process: bool) -> None:
         refuse_green_threads()
         self._supervisor = supervisor
         self._process_id: int | None = None
         self.done: Future[None] = supervisor.done
         """It has an exception if the worker has ended by itself."""
+        if ends_process:
+            self.done.add_done_callback(_terminate_after_failure)
 
     def start(self) -> Self:
         """Returns once the worker has reached its database, or after five seconds.
@@ -103,3 +106,9 @@ class BaseWorker:
                     loop.run_forever()
 
         return run
+
+
+def _terminate_after_failure(done: Future[None]) -> None:
+    """The signal lets a web server finish its requests."""
+    if done.exception():
+        os.kill(os.getpid(), signal.SIGTERM)

@@ -28,6 +28,7 @@ class Worker(BaseWorker):
         time_limit: The seconds after which an attempt is rolled back, and fails.
         stop_timeout: The seconds for which a stop waits for running handlers.
         given_up: The types whose handlers were removed. Their events are ignored.
+        ends_process: Whether the process gets SIGTERM if the worker ends by itself.
     """
 
     def __init__(
@@ -41,6 +42,7 @@ class Worker(BaseWorker):
         time_limit: float = 60,
         stop_timeout: float = 8,
         given_up: Collection[str] = (),
+        ends_process: bool = False,
     ) -> None:
         routes = Routes(handlers)
         is_async, create_connection = _choose_library(routes, url, sessions)
@@ -53,7 +55,9 @@ class Worker(BaseWorker):
             stop_timeout=stop_timeout,
             given_up=given_up,
         )
-        super().__init__(Supervisor(options, create_connection))
+        super().__init__(
+            Supervisor(options, create_connection), ends_process=ends_process
+        )
 
 
 def serve(

@@ -189,7 +189,9 @@ class Stored(models.Model):
 
 
 if EMBEDDED_URL:
-    with Worker(handlers, using=ALIAS, schema="public"):
+    with Worker(
+        handlers, using=ALIAS, schema="public", ends_process=True, concurrency=int(os.getenv("CONCURRENCY", "1"))
+    ):
         wait_for_release()
     print("stopped", file=sys.stderr, flush=True)
 else:

@@ -296,8 +296,8 @@ if not os.getenv("EMBEDDED_URL"):
     serve("invoices", handlers, **options)
     sys.exit()
 if IS_ASYNC:
-    asyncio.run(share_event_loop(Worker(handlers, schema="public", **options)))
+    asyncio.run(share_event_loop(Worker(handlers, schema="public", ends_process=True, **options)))
 else:
-    with Worker(handlers, schema="public", **options):
+    with Worker(handlers, schema="public", ends_process=True, **options):
         run_blocking(wait_for_release())
 print("stopped", file=sys.stderr, flush=True)

@@ -31,9 +31,9 @@ class NoTransaction(RuntimeError):
         super().__init__(
             "emit, schedule and cancel need a transaction, but got a pool or a "
             "connection without one, so they would commit separately from your data. "
-            "Begin a transaction, as in `with db.transaction():`, and pass its "
-            "connection or session. SQLAlchemy begins none at the isolation level "
-            "AUTOCOMMIT"
+            "Begin a transaction, as in psycopg's `with db.transaction():` or "
+            "SQLAlchemy's `with Session.begin() as session:`, and pass its connection "
+            "or session. SQLAlchemy begins none at the isolation level AUTOCOMMIT"
         )
 
 

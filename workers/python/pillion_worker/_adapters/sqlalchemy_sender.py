@@ -2,6 +2,7 @@
 """Sends with a session or a connection of SQLAlchemy."""
 
 import inspect
+import weakref
 from collections.abc import Coroutine
 from typing import Any
 
@@ -9,12 +10,15 @@ import sqlalchemy
 
 from .._coroutines import resolved
 from .._internals import sqlalchemy_is_flushing
+from .._log import log
 from .._outbox import Query
 from .base import NoTransaction, Sender, named_for_warning
 from .dbapi import reports_transaction
 
 # This attribute of a session or connection has its async calls that were not awaited.
 _UNAWAITED = "_pillion_unawaited"
+# This attribute of a session reports its transaction, unless that is ended on purpose.
+_REPORT = "_pillion_report"
 
 
 class SqlAlchemySender(Sender):
@@ -32,7 +36,10 @@ class SqlAlchemySender(Sender):
         if self._is_session:
             # A session may choose its database by the kind of statement.
             arguments = {"clause": sqlalchemy.text("")}
+            has_begun = self._db.in_transaction()
             connection = await resolved(self._db.connection(bind_arguments=arguments))
+            if not has_begun:
+                _expect_commit(self._db.sync_session if self.is_async else self._db)
         return connection.sync_connection if self.is_async else connection
 
     def reports_transaction(self, connection: Any) -> bool:
@@ -59,6 +66,26 @@ class SqlAlchemySender(Sender):
             sqlalchemy.event.listen(target, hook, _refuse_unawaited)
         setattr(target, _UNAWAITED, [*_unstarted(target), sending])
         return named_for_warning(sending)
+
+
+def _expect_commit(session: Any) -> None:
+    """A call after the service's commit begins a transaction that nobody may commit.
+
+    It cannot be refused, because it may also be the first statement of the next one.
+    """
+    if not hasattr(session, _REPORT):
+        for hook in ("after_commit", "after_rollback"):
+            sqlalchemy.event.listen(session, hook, _withdraw_report)
+    message = (
+        "a call of emit, schedule or cancel had no effect, because its session was "
+        "closed without a commit. Make the call before the commit of your changes"
+    )
+    report = weakref.finalize(session.get_transaction(), log.error, message)
+    setattr(session, _REPORT, report)
+
+
+def _withdraw_report(session: Any) -> None:
+    getattr(session, _REPORT).detach()
 
 
 def _unstarted(target: object) -> list[Coroutine[Any, Any, object]]:

@@ -44,6 +44,7 @@ class Worker(BaseWorker):
         time_limit: float = 60,
         stop_timeout: float = 8,
         given_up: Collection[str] = (),
+        ends_process: bool = False,
     ) -> None:
         if handlers is None:
             handlers = getattr(settings, "EVENT_HANDLERS", None)
@@ -63,7 +64,10 @@ class Worker(BaseWorker):
             stop_timeout=stop_timeout,
             given_up=given_up or getattr(settings, "EVENTS_GIVEN_UP", ()),
         )
-        super().__init__(Supervisor(options, lambda: DjangoConnection(using)))
+        super().__init__(
+            Supervisor(options, lambda: DjangoConnection(using)),
+            ends_process=ends_process,
+        )
 
 
 class Command(BaseCommand):
@@ -101,9 +105,13 @@ class Command(BaseCommand):
                 concurrency=options["concurrency"],
                 time_limit=options["time_limit"],
                 stop_timeout=options["stop_timeout"],
-            )._serve()
+            )._serve(self._announce)
         except ValueError as error:
             raise CommandError(error) from error
+
+    def _announce(self) -> None:
+        self.stdout.write("The worker is waiting for events")
+        self.stdout.flush()
 
 
 def _synchronous(handler: Any) -> Any:
