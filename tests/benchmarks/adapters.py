@@ -14,6 +14,7 @@ from pathlib import Path
 
 from delivery import Program, connect, run, scratch_folder, wait_for
 from measuring import number
+
 from workers import EVENTS, TESTS, Contender, database_with_tables, drain
 
 # Each library's language, and the argument of build_worker.sh that installs it.

@@ -119,8 +119,8 @@ def a_session_setting_does_not_reach_the_next_event(stage):
     settings = (
         "concat(current_user, ':', current_setting('search_path') = 'other', ':', current_setting('app.tenant', true))"
     )
-    # Without a pooler, a package leaves a function's setting on the connection, as the service's own pool does.
-    is_reset = stage.is_pooled or not stage.library.is_package
+    # With the service's pool and no pooler, a package leaves a function's setting on the connection, as that pool does.
+    is_reset = stage.is_pooled or not (stage.library.is_package and stage.library.has_pool)
     changes = ["SELECT switch_tenant()" if is_reset else "SET app.tenant = 'blue'", "INSERT INTO audited VALUES (1)"]
     changes += ["SET search_path = other", "SET ROLE tenant"]
     stage.deliver(("a", *map(sql, changes)), ("a", observe(settings)))
@@ -135,6 +135,7 @@ def a_session_setting_does_not_reach_the_next_event(stage):
 def no_way_to_change_a_setting_reaches_the_next_event_or_another_client(stage):
     changes = ["SELECT set_config('app.tenant', 'blue', false)", "/* why */ SET SESSION app.tenant TO 'blue'"]
     changes += ["SELECT set_config('app.tenant', lower(name), false) FROM (VALUES ('BLUE')) tenants (name)"]
+    changes += ["DO $$ BEGIN EXECUTE 'SET app.tenant = blue'; END $$"]
     tenant = "concat('tenant:', current_setting('app.tenant', true))"
     for change in changes:
         stage.deliver(("a", sql(change), observe(tenant)), ("a", observe(tenant)))
@@ -147,11 +148,12 @@ def no_way_to_change_a_setting_reaches_the_next_event_or_another_client(stage):
 @case(lambda library: library.is_package and library.has_pool, is_quick=True)
 def a_hooks_setting_stays_although_nothing_in_the_database_reads_it(stage):
     tenant = observe("current_setting('app.tenant')")
-    stage.deliver(("a", tenant, sql("SET app.tenant = 'other'")), ("a", tenant, sql("RESET app.tenant")), ("a", tenant))
+    changes = ["SET app.tenant = 'other'", "RESET app.tenant", "RESET ALL", "SELECT 1"]
+    stage.deliver(*[("a", tenant, sql(change)) for change in changes])
     # In session mode, PgBouncer also hides the server's process id, but keeps each client's settings.
     url = stage.urls()[0].replace("//service:", "//steady:")
     stage.start(DATABASE_URL=url, CONNECT_SQL="SET app.tenant = 'blue'")
-    stage.until(f"{WAITING}; {EFFECTS}", "0 blue blue blue")
+    stage.until(f"{WAITING}; {EFFECTS}", "0" + " blue" * len(changes))
 
 
 @case(lambda library: library.name.startswith("sqlalchemy"), is_quick=True)

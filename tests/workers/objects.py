@@ -30,21 +30,40 @@ PROGRAMS = {
 }
 # Each handler that commits or discards leaves these effects. All insert `undone` wherever a rollback must follow.
 COMMITTING = {
-    "psycopg": {"tasks inside": "kept", "task group": "", "copy and template": "a; commit; copied"},
+    "psycopg": {
+        "tasks inside": "kept",
+        "task group": "",
+        "copy and template": "a; commit; copied",
+        "literal": "a Rollback and retry",
+        "own cursor": "",
+        "after own cursor": "tenant:",
+    },
     "sqlalchemy": {
         "after a cancellation": "kept",
         "copy": "copied",
         "failed flush": "kept next",
         "closed": "kept next",
         "other database": "kept",
+        "unused": "",
+        "tenant hook": "tenant:blue",
+        "before_commit": "announced announced sent sent",
+        "context variable": "alice",
+        "schema map": "",
+        "after schema map": "in:blue",
+        "replica": "kept",
+        "driver cursor": "",
+        "after driver cursor": "tenant:",
     },
     "django": {
         "locking iterator": "after:first first",
         "durable": "kept",
+        "driver cursor": "",
+        "after driver cursor": "tenant:",
         "setting of on_commit": "",
         "after on_commit": "tenant:",
     },
-    "pg": {"callback": "kept", "concurrent statements": "1 2 3", "not awaited": "sent"},
+    "pg": {"callback": "kept", "concurrent statements": "1 2 3", "not awaited": "sent"}
+    | {"stream": "tenant:blue", "tagged template": "tenant:green", "postponed timer": "sent"},
     "drizzle": {
         "lazy query": "kept",
         "concurrent commits": "1 2 3",
@@ -83,7 +102,8 @@ COMMITTING = {
 FAILING = {
     "psycopg": {"beside": BESIDE, "not awaited": "has not awaited", "thread": "time limit", "exit of a task": "exit"},
     "sqlalchemy": {"cancelled": "TimeoutError", "routed": "afterwards", "driver rollback": ENDED}
-    | {"driver commit": ENDED, "ignored flush": "ignored an SQL error", "not awaited": "has not awaited"},
+    | {"driver commit": ENDED, "ignored flush": "ignored an SQL error", "not awaited": "has not awaited"}
+    | {"engine as bind": "must not be given its engine"},
     "django": {"marked": "for a rollback", "overdue": "time limit"},
     "pg": {"beside": BESIDE, "service's pool": ELSEWHERE},
     "drizzle": {"service's pool": ELSEWHERE},

@@ -9,7 +9,7 @@
 --   backend                Identifies the session. Through a pooler in transaction mode, later transactions have others.
 --   take_sql               Takes the next event or batch.
 --   finish_sql             Precedes the commit, which fails without it.
---   finish_with_reset_sql  Replaces `finish_sql` if the session may have a handler's settings, and other clients may get it.
+--   finish_with_reset_sql  Replaces `finish_sql` if the session has no settings of a pool's hooks, or other clients may get it.
 --   sending_check_sql      Fails in any other transaction of this database than the attempt's. A library replaces
 --                          ATTEMPT_ID, and runs it before a handler sends on anything but its own connection.
 CREATE OR REPLACE FUNCTION {table_open}(types text[], batch_sizes integer[], limit_seconds double precision, concurrency integer,

@@ -25,7 +25,8 @@ BEGIN
     PERFORM {table_require_primary}();
     PERFORM {table_require_isolation}(isolation, concurrency);
     IF role_name <> 'none' THEN
-        apply_role_sql := format('SELECT set_config(''role'', %L, true)', role_name);
+        apply_role_sql := format('SELECT set_config(''pillion.session_role'', current_setting(''role''), true), '
+            'set_config(''role'', %L, true)', role_name);
     END IF;
     IF settings IS NOT NULL THEN
         apply_settings_sql := format('SELECT %s(%L)', '{table_apply_settings}', settings);

@@ -52,7 +52,8 @@ $pillion$;
 CREATE OR REPLACE FUNCTION {table_reset_role_sql}() RETURNS text
 LANGUAGE sql STABLE AS $pillion$
     SELECT CASE current_setting('role') WHEN 'none' THEN 'RESET ROLE' ELSE format(
-        'SELECT set_config(''role'', NULL, false) WHERE current_setting(''role'') <> %1$L; SELECT set_config(''role'', %1$L, true)',
+        'SELECT set_config(''role'', CASE current_setting(''pillion.session_role'', true) WHEN %1$L THEN %1$L END, false) '
+        'WHERE current_setting(''role'') <> %1$L; SELECT set_config(''role'', %1$L, true)',
         current_setting('role')) END
 $pillion$;
 

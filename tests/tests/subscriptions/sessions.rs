@@ -61,6 +61,19 @@ async fn a_session_keeps_the_settings_that_it_had_before_the_take() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_handlers_role_leaves_the_session_with_the_role_that_it_had() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.database.batch_execute(&format!("{SETUP}; CREATE ROLE other")).await?;
+    for (hook, expected) in [("SET LOCAL ROLE tenant", "postgres"), ("SET ROLE tenant", "tenant")] {
+        let session = session(&scene.database, hook).await?;
+        let (take, commit) = (session.get("take_sql").unwrap(), session.get("commit_sql").unwrap());
+        scene.database.batch_execute(&format!("{take}; SET ROLE other; {commit}")).await?;
+        assert_eq!(words(&scene.database, "SELECT current_user::text").await?, expected);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_statement_has_a_setting_of_the_role() -> Result<()> {
     let scene = Scene::start().await?;
     scene.database.batch_execute(&format!("{SETUP}; ALTER ROLE postgres SET app.tenant = 'secret'")).await?;

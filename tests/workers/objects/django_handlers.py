@@ -25,7 +25,9 @@ def run(key):
                 Effect.objects.create(key=key, name="kept")
         case "setting of on_commit":
             transaction.on_commit(set_tenant)
-        case "after on_commit":
+        case "driver cursor":
+            connection.connection.cursor().execute("SET app.tenant = 'blue'")
+        case "after on_commit" | "after driver cursor":
             cursor = connection.cursor()
             cursor.execute("SELECT concat('tenant:', current_setting('app.tenant', true))")
             Effect.objects.create(key=key, name=cursor.fetchone()[0])

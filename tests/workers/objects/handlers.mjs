@@ -2,7 +2,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { drizzle } from "drizzle-orm/node-postgres";
 import pg from "pg";
-import { Discard, emit, serve } from "./worker.mjs";
+import QueryStream from "pg-query-stream";
+import { Discard, RetryAfter, emit, serve } from "./worker.mjs";
 
 const insert = (key, name) => `INSERT INTO effects (key, name) VALUES ('${key}', '${name}')`;
 
@@ -16,7 +17,42 @@ async function transfer(pool, key, delay, fails) {
   client.release();
 }
 
+const observeTenant = (key) => `INSERT INTO effects (key, name) VALUES ('${key}', 'tenant:' || current_setting('app.tenant'))`;
+
+class TaggedTemplate {
+  text = "SELECT set_config('app.tenant', $1, false)";
+
+  get values() {
+    return ["green"];
+  }
+}
+
+async function sendLater(key) {
+  await sleep(200);
+  const client = new pg.Client(process.env.DATABASE_URL);
+  await client.connect();
+  await client.query("BEGIN");
+  await emit(client, "order", key, "Noted", {});
+  await client.query("COMMIT");
+  await client.end();
+}
+
+let background;
+
 const handlers = {
+  async stream(db, key) {
+    await db.query(new QueryStream("SELECT set_config('app.tenant', 'blue', false)")).toArray();
+    await db.query(observeTenant(key));
+  },
+  async "tagged template"(db, key) {
+    await db.query(new TaggedTemplate());
+    await db.query(observeTenant(key));
+  },
+  async "postponed timer"(db, key) {
+    if (background) return background;
+    background = sendLater(key);
+    throw new RetryAfter({ seconds: 0.5 });
+  },
   "lazy query": (db, key) => db.execute(insert(key, "kept")),
   "concurrent commits": (db, key) => Promise.all(["1", "2", "3"].map((name) => db.transaction((tx) => tx.execute(insert(key, name))))),
   "outcome beside a read": (db, key) =>

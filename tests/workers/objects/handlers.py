@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import contextvars
 import os
 import sys
 import time
 
+import psycopg
 import sqlalchemy
 from events import Discard, emit, serve
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
@@ -22,6 +24,11 @@ other_engine = create_async_engine(
 )
 
 
+replica_engine = other_engine.execution_options(isolation_level="AUTOCOMMIT")
+user = contextvars.ContextVar("user", default="nobody")
+TENANT = "concat('tenant:', current_setting('app.tenant', true))"
+
+
 class RoutingSession(Session):
     def get_bind(self, *_, bind=None, **__):
         return bind or engine.sync_engine
@@ -31,6 +38,29 @@ class Effect(declarative_base()):
     __tablename__ = "effects"
     n = sqlalchemy.Column(sqlalchemy.Integer, primary_key=True)
     key, name = sqlalchemy.Column(sqlalchemy.Text), sqlalchemy.Column(sqlalchemy.Text)
+
+
+@sqlalchemy.event.listens_for(RoutingSession, "before_commit")
+def announce_new_objects(session):
+    if not session.in_nested_transaction():
+        for effect in [effect for effect in session.new if effect.name == "announced"]:
+            emit(session, "order", effect.key, "Noted", {})
+
+
+@sqlalchemy.event.listens_for(RoutingSession, "before_flush")
+def sign_new_objects(session, *_):
+    for effect in session.new:
+        effect.name = effect.name or user.get()
+
+
+@sqlalchemy.event.listens_for(RoutingSession, "after_begin")
+def select_tenant(session, transaction, connection):
+    if not transaction.nested and (tenant := session.info["tenant"]):
+        connection.execute(sqlalchemy.select(sqlalchemy.func.set_config("app.tenant", tenant, True)))
+
+
+def observe(event, expression):
+    return f"INSERT INTO effects (key, name) VALUES ('{event['key']}', {expression})"
 
 
 def insert(event, name):
@@ -77,6 +107,13 @@ async def with_psycopg(db, event):
             await db.execute(
                 t"INSERT INTO effects (key, name) VALUES ({event['key']}, current_setting('app.name') || ';')"
             )
+        case "literal":
+            statement = psycopg.sql.SQL("INSERT INTO effects (key, name) VALUES ('literal', {})")
+            await db.execute(statement.format("a\nRollback and retry"))
+        case "own cursor":
+            await psycopg.AsyncClientCursor(db).execute("SET app.tenant = %s", ["blue"])
+        case "after own cursor":
+            await db.execute(observe(event, TENANT))
         case "thread":
             await asyncio.to_thread(time.sleep, 3600)
         case "task group":
@@ -89,7 +126,37 @@ async def with_sqlalchemy(session, event):
     async def run(sql):
         await session.execute(sqlalchemy.text(sql))
 
+    if event["key"] != "unused":
+        session.info["tenant"] = "blue" if event["key"] == "tenant hook" else None
     match event["key"]:
+        case "tenant hook":
+            await run(observe(event, TENANT))
+        case "before_commit":
+            session.add(Effect(key=event["key"], name="announced"))
+            await session.commit()
+            session.add(Effect(key=event["key"], name="announced"))
+        case "context variable":
+            user.set("alice")
+            session.add(Effect(key=event["key"]))
+        case "schema map":
+            await run("CREATE SCHEMA blue; CREATE TABLE blue.effects (LIKE effects INCLUDING ALL)")
+        case "after schema map":
+            await session.connection(execution_options={"schema_translate_map": {None: "blue"}})
+            session.add(Effect(key=event["key"], name="blue"))
+            await session.flush()
+            await run(observe(event, "(SELECT 'in:' || name FROM blue.effects)"))
+        case "replica":
+            await session.execute(sqlalchemy.select(1), bind_arguments={"bind": replica_engine.sync_engine})
+            await session.commit()
+            await run(insert(event, "kept"))
+        case "engine as bind":
+            connection = await session.connection(bind_arguments={"bind": engine.sync_engine})
+            await connection.exec_driver_sql(insert(event, "undone"))
+        case "driver cursor":
+            raw = await (await session.connection()).get_raw_connection()
+            await raw.driver_connection.execute("SET app.tenant = 'blue'")
+        case "after driver cursor":
+            await run(observe(event, TENANT))
         case "cancelled":
             await asyncio.wait_for(run("SELECT pg_sleep(5)"), 0.2)
         case "after a cancellation":
@@ -115,6 +182,8 @@ async def with_sqlalchemy(session, event):
                 session.add(Effect(key=event["key"], name="kept"))
             await run(insert(event, "undone"))
             await session.close()
+            await run(insert(event, "undone"))
+            await session.reset()
             await run(insert(event, "next"))
         case "other database":
             await run(insert(event, "kept"))

@@ -20,6 +20,7 @@ export class Attempt {
   isCommitting = false;
   /** @type {PromiseWithResolvers<never>} */
   #aborted = Promise.withResolvers();
+  #isCalled = false;
   #connection;
   #timeLimitMs;
   #deadline;
@@ -43,6 +44,11 @@ export class Attempt {
     this.db = library.orm ?? this.lease.client;
   }
 
+  /** A handler can outlast its attempt, and so can a timer that it has started. */
+  get isHandling() {
+    return this.guard.isOpen || this.#isCalled;
+  }
+
   get isOverdue() {
     return performance.now() > this.#deadline;
   }
@@ -63,7 +69,12 @@ export class Attempt {
    */
   async call(handler) {
     // An ORM's query starts only when it is awaited, which must happen inside `run`.
-    await attempts.run(this, async () => handler(this.db));
+    this.#isCalled = true;
+    try {
+      await attempts.run(this, async () => handler(this.db));
+    } finally {
+      this.#isCalled = false;
+    }
     await this.sendings.finish();
     await this.#connection.queue.idle();
   }

@@ -73,6 +73,16 @@ export class Connection {
     return this.#session;
   }
 
+  get hasProxy() {
+    return Number(this.session.backend) !== announcedProcessId(this.client);
+  }
+
+  /** @returns {Promise<number>} */
+  async currentSession() {
+    const [{ id }] = await this.run("SELECT pg_backend_pid() AS id");
+    return id;
+  }
+
   async open() {
     const { pool, routes, timeLimitMs, concurrency } = this.#options;
     this.#ticksLeft = STATEMENT_MS / TICK_MS;
@@ -86,8 +96,8 @@ export class Connection {
 
   /** @param {() => void} onEvents */
   async listen(onEvents) {
-    // Through a pooler, the process ids differ and LISTEN may not work.
-    if (Number(this.session.backend) !== announcedProcessId(this.client)) return;
+    // LISTEN may not work through a proxy.
+    if (this.hasProxy) return;
     this.client.on("notification", onEvents);
     await this.run("LISTEN received_events");
   }

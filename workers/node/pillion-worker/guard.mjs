@@ -3,7 +3,8 @@
 // 1. It refuses the statement if the attempt or its transaction has ended.
 // 2. It turns a BEGIN, and its COMMIT or ROLLBACK, into a savepoint.
 // 3. It refuses any other text that may end the transaction.
-// 4. It makes a plain SET local. After any other change of a setting, the worker replaces the connection.
+// 4. It makes a plain SET local. After any other change of a setting, the worker resets the session or replaces
+//    the connection.
 import console from "node:console";
 import { classify } from "./statements.mjs";
 

@@ -74,3 +74,11 @@ export function delayPrismaCommits(engine, wait) {
     return transaction.call(engine, action, headers, info);
   };
 }
+
+/**
+ * A stream of pg-query-stream keeps its statement in a cursor.
+ * @param {any} query
+ */
+export function withinStream(query) {
+  return query?.cursor?.submit ? query.cursor : query;
+}

@@ -3,6 +3,7 @@ import process from "node:process";
 import pg from "pg";
 import { attempts } from "./current.mjs";
 import { lateStatement } from "./guard.mjs";
+import { withinStream } from "./internals.mjs";
 import { callbackOf } from "./queue.mjs";
 
 /** @import { Connection } from "./connection.mjs" */
@@ -60,7 +61,7 @@ export class Lease {
   #query(owner, parameters) {
     const { queue } = this.#connection;
     const [config] = parameters;
-    const sql = typeof config === "string" ? config : (config?.text ?? "");
+    const sql = typeof config === "string" ? config : (withinStream(config)?.text ?? "");
     let text;
     try {
       text = this.#guard.translate(sql, owner, queue.isBusy);
@@ -104,8 +105,10 @@ export class HandlerPool extends pg.Pool {
  */
 function withText(config, text) {
   if (typeof config === "string") return text;
-  // A prepared statement's name belongs to its original text.
-  return config.submit ? Object.assign(config, { text }) : { ...config, text, name: undefined };
+  // A prepared statement's name belongs to its original text. The values of a tagged template may have a getter.
+  if (!config.submit) return { ...config, text, values: config.values, name: undefined };
+  withinStream(config).text = text;
+  return config;
 }
 
 /**

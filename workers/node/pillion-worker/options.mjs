@@ -23,6 +23,8 @@ export function validate(handlers, options = {}) {
   return {
     routes,
     pool: options.pool ?? poolOf(options.url ?? process.env.DATABASE_URL),
+    /** Whether the service's own code may make settings on the worker's connections. */
+    hasHooks: options.pool !== undefined,
     orm: options.orm,
     schema,
     /** The common beginning of the names of the subscription's SQL functions. */

@@ -49,7 +49,7 @@ function send(db, sending, read) {
 
   const run = async () => {
     const isOwn = attempt !== undefined && db === attempt.db;
-    if (attempt && !isOwn && !attempt.isCommitting) await untraced(() => adapter.query(db, attempt.sendingCheckSql, []));
+    if (attempt?.isHandling && !isOwn) await untraced(() => adapter.query(db, attempt.sendingCheckSql, []));
     const [row] = await (isOwn ? adapter.query(db, sending.sql("true"), sending.values) : adapter.send(db, sending));
     if (!row) throw noTransaction();
     return read(row.result);

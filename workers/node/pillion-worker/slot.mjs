@@ -15,6 +15,8 @@ import { noteProgress } from "./watchdog.mjs";
 /** @import { Outcome } from "./outcomes.mjs" */
 /** @import { Supervisor } from "./supervisor.mjs" */
 
+let hasWarnedOfReplacements = false;
+
 export class Slot {
   /** @type {unknown[] | undefined} The arguments of the SQL function `_report`, until the database has recorded them. */
   report;
@@ -36,7 +38,7 @@ export class Slot {
   async work(connection) {
     const supervisor = this.#supervisor;
     if (this.#options.orm && !this.#library.pool) await this.#createOrm(connection);
-    supervisor.noteOpenSlot(connection);
+    await supervisor.noteOpenSlot(connection);
     while (connection.isOpen) {
       if (this.report) {
         await connection.runAlone(`SELECT ${this.#options.functions}_report($1, $2, $3, $4, $5)`, this.report);
@@ -99,6 +101,7 @@ export class Slot {
     const source = { isBatch: route.isBatch, host: connection.client.host, subscription: connection.session.subscription };
     const measurement = supervisor.telemetry && new Measurement(supervisor.telemetry, events, source);
 
+    let isSpent = false;
     const handleAndCommit = async () => {
       if (measurement?.hasNewContext) {
         const values = [traceContext()];
@@ -108,9 +111,10 @@ export class Slot {
       await attempt.call((db) => route.call(db, events));
       noteProgress();
       attempt.finish();
-      const isSpent = attempt.guard.mayHaveChangedSession;
-      const options = { resets: isSpent || supervisor.sharesSessions, takesNext: !isSpent && !supervisor.isStopping };
-      return untraced(() => connection.commit(options));
+      isSpent = attempt.guard.mayHaveChangedSession && !supervisor.resetsSessions;
+      // A pooler may give the session of a replaced connection to another client.
+      const resets = isSpent || supervisor.resetsSessions;
+      return untraced(() => connection.commit({ resets, takesNext: !isSpent && !supervisor.isStopping }));
     };
     connection.attempt = attempt;
     const handling = measurement ? measurement.run(handleAndCommit) : handleAndCommit();
@@ -118,7 +122,10 @@ export class Slot {
       const next = await attempt.unlessAborted(handling);
       connection.attempt = undefined;
       measurement?.end();
-      if (attempt.guard.mayHaveChangedSession) await connection.close();
+      if (isSpent) {
+        warnOfReplacements();
+        await connection.close();
+      }
       return next;
     } catch (thrown) {
       attempt.guard.isOpen = false;
@@ -157,4 +164,13 @@ function logOutcome(rows, outcome, error) {
   if (outcome.name === "paused") console.warn(`${name} is paused for ${outcome.delaySeconds} s`);
   if (outcome.name === "discarded") console.warn(`${name} is discarded ${subject}: ${JSON.stringify(outcome.reason)}`);
   if (outcome.name === "failed") console.error("%s", `${name} failed ${subject}:`, error);
+}
+
+function warnOfReplacements() {
+  if (hasWarnedOfReplacements) return;
+  hasWarnedOfReplacements = true;
+  console.warn(
+    "a handler's statement may have changed a setting for the whole session, so its connection is replaced each time, " +
+      "which is slow. Use SET LOCAL instead",
+  );
 }

@@ -8,14 +8,18 @@ const MAY_END = /(?:^|[;\r\n]|\*\/)[ \t\f\v]*(?:commit|rollback|abort)(?:\s+(?:w
 
 const COMMENTS = String.raw`(?:\s|--[^\n]*\n|/\*(?:[^*]|\*(?!/))*\*/)*`;
 const PLAIN_SET = new RegExp(
-  String.raw`^(${COMMENTS})set\s+(?:session\s+)?(?!(?:local|transaction|constraints|session|authorization|characteristics)\b)(?=[\w"])`,
+  String.raw`^(${COMMENTS})set\s+(?!(?:session\s+)?(?:local|transaction|constraints|characteristics)\b)` +
+    String.raw`(?:session\s+(?!\s|authorization\b))?(?=[\w"])`,
   "i",
 );
-const SET_CONFIG_CALL = String.raw`(?:pg_catalog\.)?set_config\s*\([^()]*\)(?:\s+as\s+\w+)?`;
+const PLAIN_RESET = /^\s*reset\s+(?!all\b)([\w.]+)[\s;]*$/i;
+const SET_CONFIG_CALL = String.raw`(?:pg_catalog\.)?set_config\s*\((?:[^()]|\(\w+\))*\)(?:\s+as\s+\w+)?`;
+const LAST_PARAMETER = /,\s*((?:\$\d+|%(?:\(\w+\))?s)(?:::\w+)?)\s*\)/g;
 const PLAIN_SET_CONFIG = new RegExp(String.raw`^${COMMENTS}select\s+${SET_CONFIG_CALL}(?:\s*,\s*${SET_CONFIG_CALL})*[\s;]*$`, "i");
 const MAY_CHANGE_SESSION = new RegExp(
   String.raw`(?:^|;)${COMMENTS}(?:reset\b|set\b(?!\s+(?:local|transaction|constraints)\b))` +
-    String.raw`|\bset_config\b(?!\s*\((?:[^()]|\([^()]*\))*,\s*true\s*\))`,
+    String.raw`|\bset_config\b(?!\s*\((?:[^()]|\([^()]*\))*(?:,|\sor\b)\s*true\s*\))` +
+    String.raw`|^${COMMENTS}do\b[\s\S]*\b(?:re)?set\b(?!\s+local\b)`,
   "i",
 );
 /** Most statements have none of these words, or only the SET of an UPDATE. */
@@ -40,7 +44,7 @@ export function classify(sql) {
   if (end) return { kind: end[1] ? "commit" : "rollback", text: "" };
   if (MAY_END.test(sql)) return { kind: "refused", text: "" };
 
-  let text = sql.replace(PLAIN_SET, "$1SET LOCAL ");
-  if (PLAIN_SET_CONFIG.test(text)) text = text.replace(/,\s*false\s*\)/gi, ", true)");
+  let text = sql.replace(PLAIN_SET, "$1SET LOCAL ").replace(PLAIN_RESET, "SET LOCAL $1 TO DEFAULT");
+  if (PLAIN_SET_CONFIG.test(text)) text = text.replace(LAST_PARAMETER, ", $1 OR true)").replace(/,\s*false\s*\)/gi, ", true)");
   return { kind: MAY_CHANGE_SESSION.test(text) ? "session" : "plain", text };
 }

@@ -5,6 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Connection, TICK_MS, sqlState } from "./connection.mjs";
 import { IdleSlots } from "./idle.mjs";
 import { describe } from "./outcomes.mjs";
+import { sharesSessions } from "./pooler.mjs";
 import { Slot } from "./slot.mjs";
 import { Telemetry } from "./telemetry.mjs";
 import { within } from "./timing.mjs";
@@ -21,8 +22,6 @@ export class Supervisor {
   idle = new IdleSlots();
   /** @type {Telemetry | undefined} */
   telemetry = otel && new Telemetry();
-  /** Whether a pooler is known to share the sessions between its clients. */
-  sharesSessions = false;
   /** @type {Set<Promise<unknown>>} The handlers that still run after their attempt was aborted. */
   abandoned = new Set();
   /** @type {Error | undefined} */
@@ -37,6 +36,9 @@ export class Supervisor {
   #connections = new Set();
   /** @type {Connection | undefined} */
   #heartbeats;
+  #sharesSessions = false;
+  /** @type {Promise<boolean> | undefined} */
+  #poolerProbe;
 
   /** @param {Options} options */
   constructor(options) {
@@ -46,6 +48,11 @@ export class Supervisor {
 
   get isStopping() {
     return this.#stopping.signal.aborted;
+  }
+
+  /** Whether each attempt resets its session, which also removes the settings that the guard cannot see. */
+  get resetsSessions() {
+    return !this.options.hasHooks || this.#sharesSessions;
   }
 
   beginStop() {
@@ -62,12 +69,19 @@ export class Supervisor {
   }
 
   /**
-   * Two connections have one session only through a pooler in transaction mode.
+   * The slot must wait for the result before its first take.
    * @param {Connection} connection
    */
-  noteOpenSlot({ session }) {
-    const other = this.#heartbeats?.isOpen ? this.#heartbeats.session : undefined;
-    this.sharesSessions ||= other?.server === session.server && other.backend === session.backend;
+  async noteOpenSlot(connection) {
+    if (connection.hasProxy && !this.resetsSessions && this.#heartbeats) {
+      try {
+        this.#poolerProbe ??= sharesSessions(connection, this.#heartbeats);
+        if (await this.#poolerProbe) this.#sharesSessions = true;
+      } catch (error) {
+        this.#poolerProbe = undefined;
+        throw error;
+      }
+    }
     this.ready.resolve();
   }
 
@@ -170,7 +184,7 @@ export class Supervisor {
     for (let isFirst = true; !this.isStopping; isFirst = false) {
       const [{ backend, lines }] = await connection.runAlone(sql, [[...routes.keys()], VERSION, givenUp]);
       // A connection that changes its session has a pooler in transaction mode.
-      this.sharesSessions ||= backend !== connection.session.backend;
+      this.#sharesSessions ||= backend !== connection.session.backend;
       if (isFirst) for (const line of lines) console.warn("%s", line);
       this.#firstHeartbeat.resolve();
       await sleep(HEARTBEAT_MS, undefined, { signal: this.#stopping.signal }).catch(() => {});

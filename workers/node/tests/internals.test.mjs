@@ -6,6 +6,7 @@ import { ROOT_CONTEXT, createContextKey } from "@opentelemetry/api";
 import { isTracingSuppressed } from "@opentelemetry/core";
 import { NodePgSession, NodePgTransaction, drizzle } from "drizzle-orm/node-postgres";
 import pg from "pg";
+import QueryStream from "pg-query-stream";
 import * as internals from "../pillion-worker/internals.mjs";
 
 async function connect(t) {
@@ -28,6 +29,13 @@ test("a client knows the id of its server process", async (t) => {
   const client = await connect(t);
   const { rows } = await client.query("SELECT pg_backend_pid() AS id");
   assert.equal(internals.announcedProcessId(client), rows[0].id);
+});
+
+test("a stream runs the text of its cursor", async (t) => {
+  const client = await connect(t);
+  const stream = new QueryStream("SELECT 1 AS number");
+  internals.withinStream(stream).text = "SELECT 2 AS number";
+  assert.deepEqual(await client.query(stream).toArray(), [{ number: 2 }]);
 });
 
 test("a client shows whether a statement is running", async (t) => {

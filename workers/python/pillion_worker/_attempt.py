@@ -14,6 +14,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from ._coroutines import run_blocking
 from ._event import Row, to_event
 from ._guard import Guard
 from ._log import log
@@ -63,6 +64,8 @@ async def without_exit(result: Any) -> None:
 
 
 class Attempt:
+    _variables: contextvars.Context
+
     def __init__(self, options: Options, connection: Connection, rows: list[Row]):
         self.options = options
         self.connection = connection
@@ -83,6 +86,7 @@ class Attempt:
         self._events = [to_event(row) for row in rows]
         self.trace_context = rows[0]["tracingspancontext"] if len(rows) == 1 else None
         self._sendings: list[Coroutine[Any, Any, object]] = []
+        self._is_called = False
         self._is_concluded = False
         self._lock = threading.Lock()
         self._measurement = options.telemetry and Measurement(
@@ -96,6 +100,20 @@ class Attempt:
     @property
     def has_new_trace_context(self) -> bool:
         return bool(self._measurement and self._measurement.has_new_context)
+
+    @property
+    def may_have_changed_session(self) -> bool:
+        is_reset = self.connection.resets_session
+        return self.guard.may_have_changed_session and not is_reset
+
+    @property
+    def is_connection_reusable(self) -> bool:
+        return self.guard.is_intact and not self.may_have_changed_session
+
+    @property
+    def is_handling(self) -> bool:
+        """A handler can outlast its attempt, and so can a timer that it has started."""
+        return self.guard.is_open or self._is_called or bool(self.threads)
 
     @property
     def overdue_reason(self) -> str:
@@ -121,9 +139,15 @@ class Attempt:
 
         Its changes of them therefore do not reach the next event.
         """
-        argument = self._route.argument(self._events)
-        variables = contextvars.copy_context()
-        result = variables.run(self._route.function, *db, argument)
+        self._is_called = True
+        try:
+            await self._call(*db, self._route.argument(self._events))
+        finally:
+            self._is_called = False
+
+    async def _call(self, *arguments: object) -> None:
+        variables = self._variables = contextvars.copy_context()
+        result = variables.run(self._route.function, *arguments)
         if inspect.isawaitable(result) != self.options.is_async:
             if inspect.iscoroutine(result):
                 result.close()
@@ -132,6 +156,13 @@ class Attempt:
             )
         if self.options.is_async:
             await asyncio.create_task(without_exit(result), context=variables)
+
+    async def in_handlers_context(self, commit: Coroutine[Any, Any, None]) -> None:
+        """An ORM's hooks may read a variable that the handler has set, such as its user."""
+        if self.options.is_async:
+            await asyncio.create_task(commit, context=self._variables)
+        else:
+            self._variables.run(run_blocking, commit)
 
     def expect_await(self, sending: Coroutine[Any, Any, object]) -> None:
         if self.guard.is_open:
@@ -149,10 +180,13 @@ class Attempt:
                 )
             self.phase = Phase.COMMITTING
             self.deadline = time.monotonic() + COMMIT_SECONDS
-        session = self.connection.session
-        if self.connection.is_shared() or self.guard.may_have_changed_session:
-            return session.finish_with_reset_sql
-        return session.finish_sql
+        connection = self.connection
+        # A pooler may give the session of a replaced connection to another client.
+        if connection.resets_session or (
+            self.may_have_changed_session and connection.has_proxy
+        ):
+            return connection.session.finish_with_reset_sql
+        return connection.session.finish_sql
 
     def note_commit(self) -> None:
         self.deadline = time.monotonic() + self.options.time_limit

@@ -26,6 +26,8 @@ _FROM_TEXT: dict[type, Callable[[str], object]] = {
     datetime: datetime.fromisoformat,
     time: time.fromisoformat,
 }
+# A float holds any number of 15 digits.
+_LONG_NUMBER = re.compile(r"[\d.]{17}")
 
 
 class InvalidPayload(ValueError):
@@ -49,8 +51,8 @@ class _Number(float):
 
 
 def decode(payload: str | None, declared: Any) -> Any:
-    if _is_model(declared):
-        return _model(payload or "null", declared, ())
+    if _is_model(declared) and not _LONG_NUMBER.search(payload or ""):
+        return _validated(declared.model_validate_json, payload or "null", ())
     try:
         value = json.loads(payload or "null", parse_float=_Number)
     except ValueError:
@@ -72,13 +74,11 @@ def _convert(value: Any, declared: Any, path: Path) -> Any:
     if origin is typing.Union:
         return _one_of(value, arguments, path)
     if origin is Literal:
-        if value in arguments:
-            return value
-        raise InvalidPayload(path, f"expected one of {arguments}")
+        return _literal(value, arguments, path)
     if _is_model(declared):
-        return _model(json.dumps(value), declared, path)
-    if dataclasses.is_dataclass(origin) or typing.is_typeddict(origin):
-        return _record(value, origin, path)
+        return _model(value, declared, path)
+    if _is_record(origin):
+        return _record(value, origin, arguments, path)
     if origin in (list, set, frozenset, tuple, Sequence):
         return _collection(value, origin, arguments, path)
     if origin in (dict, Mapping):
@@ -90,24 +90,75 @@ def _is_model(declared: Any) -> bool:
     return hasattr(declared, "model_validate_json")
 
 
-def _model(text: str, model: Any, path: Path) -> Any:
+def _model(value: Any, model: Any, path: Path) -> Any:
+    """Pydantic reads each fraction of JSON as a float, even for a decimal field."""
+    exact = _with_decimals(value)
+    if exact == value:
+        return _validated(model.model_validate_json, json.dumps(value), path)
+    validate = functools.partial(model.model_validate, strict=False)
+    return _validated(validate, exact, path)
+
+
+def _with_decimals(value: Any) -> Any:
+    """Replaces the fractions that a float would round."""
+    if isinstance(value, dict):
+        return {key: _with_decimals(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_decimals(item) for item in value]
+    if isinstance(value, _Number) and Decimal(value.text) != Decimal(repr(value)):
+        return Decimal(value.text)
+    return value
+
+
+def _validated(validate: Callable[[Any], Any], value: Any, path: Path) -> Any:
     try:
-        return model.model_validate_json(text)
+        return validate(value)
     except ValueError as error:
         first = typing.cast(Any, error).errors()[0]
     raise InvalidPayload((*path, *first["loc"]), first["msg"])
 
 
+def _literal(value: Any, choices: tuple[Any, ...], path: Path) -> Any:
+    for choice in choices:
+        if value == (choice.value if isinstance(choice, enum.Enum) else choice):
+            return choice
+    raise InvalidPayload(path, f"expected one of {choices}")
+
+
 def _one_of(value: Any, alternatives: tuple[Any, ...], path: Path) -> Any:
+    """Prefers the alternative that ignores the fewest fields."""
     if type(value) in alternatives:
         return value
     errors = []
-    for alternative in alternatives:
+    for alternative in sorted(alternatives, key=lambda it: -_known_fields(value, it)):
         try:
             return _convert(value, alternative, path)
         except InvalidPayload as error:
             errors.append(error)
     raise max(errors, key=lambda error: len(error.path))
+
+
+def _known_fields(value: Any, declared: Any) -> int:
+    origin = typing.get_origin(declared) or declared
+    if not isinstance(value, dict):
+        return 0
+    if _is_model(declared):
+        fields = declared.model_fields.items()
+        return len(value.keys() & {field.alias or name for name, field in fields})
+    return len(value.keys() & _fields(origin).keys()) if _is_record(origin) else 0
+
+
+def _is_record(declared: Any) -> bool:
+    return dataclasses.is_dataclass(declared) or typing.is_typeddict(declared)
+
+
+def _substituted(declared: Any, bound: dict[Any, Any]) -> Any:
+    """Fills in the type parameters of a generic dataclass."""
+    if isinstance(declared, typing.TypeVar):
+        return bound.get(declared, Any)
+    if typing.get_origin(declared) and declared.__parameters__:
+        return declared[tuple(bound.get(it, Any) for it in declared.__parameters__)]
+    return declared
 
 
 @functools.cache
@@ -124,14 +175,16 @@ def _fields(record: Any) -> dict[str, tuple[Any, bool]]:
     }
 
 
-def _record(value: Any, record: Any, path: Path) -> Any:
+def _record(value: Any, record: Any, arguments: tuple[Any, ...], path: Path) -> Any:
     """Unknown fields are ignored, so that a sender can add one."""
     if not isinstance(value, dict):
         raise InvalidPayload(path, "expected an object")
+    bound = dict(zip(getattr(record, "__parameters__", ()), arguments, strict=False))
     values = {}
     for name, (declared, is_required) in _fields(record).items():
         if name in value:
-            values[name] = _convert(value[name], declared, (*path, name))
+            field_type = _substituted(declared, bound)
+            values[name] = _convert(value[name], field_type, (*path, name))
         elif is_required:
             raise InvalidPayload((*path, name), "it is missing")
     return record(**values)
@@ -168,7 +221,9 @@ def _scalar(value: Any, declared: Any, path: Path) -> Any:
     is_number = type(value) in (int, _Number)
     with suppress(ValueError, ArithmeticError):
         if is_enum:
-            return declared(value)
+            return declared(
+                _scalar(value, int, path) if issubclass(declared, int) else value
+            )
         if type(value) is declared:
             return value
         if is_number and declared in (float, Decimal):

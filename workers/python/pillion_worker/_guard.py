@@ -5,8 +5,8 @@ Before each statement, the guard does the following:
 1. It refuses the statement if the attempt or its transaction has ended.
 2. It turns a BEGIN, and its COMMIT or ROLLBACK, into a savepoint.
 3. It refuses any other text that may end the transaction.
-4. It makes a plain SET local. After any other change of a setting, the worker replaces
-   the connection.
+4. It makes a plain SET local. After any other change of a setting, the worker resets
+   the session or replaces the connection.
 """
 
 from __future__ import annotations
@@ -44,8 +44,8 @@ class Guard:
         self._has_undone_others = False
 
     @property
-    def is_connection_reusable(self) -> bool:
-        return not (self.may_have_changed_session or self.violation or self._inner)
+    def is_intact(self) -> bool:
+        return not (self.violation or self._inner)
 
     def check(self) -> None:
         """Raises unless the handler may use its connection."""

@@ -110,6 +110,8 @@ def _payload_type(annotation: Any) -> Any:
     if isinstance(annotation, typing.TypeAliasType):
         return _payload_type(annotation.__value__)
     arguments = typing.get_args(annotation)
+    if typing.get_origin(annotation) is typing.Annotated:
+        return _payload_type(arguments[0])
     if typing.get_origin(annotation) is Event:
         return arguments[0]
     return _payload_type(arguments[0]) if len(arguments) == 1 else Any

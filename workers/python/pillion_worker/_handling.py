@@ -1,11 +1,14 @@
 """The slot that makes one attempt after another."""
 
 import asyncio
+import functools
 from dataclasses import astuple
 
 from ._adapters.base import Connection, sql_state
 from ._attempt import Attempt
 from ._event import Row
+from ._log import log
+from ._pooler import PAUSE_SECONDS
 from ._slot import Slot
 from ._sql import call, literal
 from ._trace_context import trace_context
@@ -14,10 +17,19 @@ from ._trace_context import trace_context
 _FAILURES = (Exception, BaseExceptionGroup, SystemExit, asyncio.CancelledError)
 
 
+@functools.cache
+def _warn_of_replacements() -> None:
+    log.warning(
+        "a handler's statement may have changed a setting for the whole session, so its "
+        "connection is replaced each time, which is slow. Use SET LOCAL instead"
+    )
+
+
 class HandlerSlot(Slot):
     async def work(self, connection: Connection) -> None:
         supervisor, idle = self.supervisor, self.supervisor.idle
-        supervisor.compare_with_heartbeat(connection.session)
+        if connection.has_hooks and connection.has_proxy:
+            await self._probe_pooler(connection)
         while not self.retired_at and not connection.is_spent:
             await self._send_report(connection)
             if supervisor.is_stopping:
@@ -37,6 +49,13 @@ class HandlerSlot(Slot):
                     await asyncio.wait([asyncio.wrap_future(woken)])
                 else:
                     woken.result()
+
+    async def _probe_pooler(self, connection: Connection) -> None:
+        supervisor, pooler = self.supervisor, self.supervisor.pooler
+        supervisor.compare_with_heartbeat(connection.session)
+        while not (pooler.is_known or supervisor.is_stopping):
+            pooler.note_sample(False, await self.has_own_session(connection))
+            await self.sleep(PAUSE_SECONDS)
 
     async def _send_report(self, connection: Connection) -> None:
         if report := self.report:
@@ -63,7 +82,7 @@ class HandlerSlot(Slot):
         attempt = self.attempt = Attempt(self.options, connection, rows)
 
         def takes_next() -> bool:
-            return attempt.guard.is_connection_reusable and not supervisor.is_stopping
+            return attempt.is_connection_reusable and not supervisor.is_stopping
 
         try:
             with supervisor.watchdog.handler(), attempt.current():
@@ -80,7 +99,9 @@ class HandlerSlot(Slot):
             next_rows = None
             await self._roll_back(connection)
         self.attempt = None
-        connection.is_spent |= not attempt.guard.is_connection_reusable
+        connection.is_spent |= not attempt.is_connection_reusable
+        if attempt.may_have_changed_session:
+            _warn_of_replacements()
         return next_rows
 
     async def _roll_back(self, connection: Connection) -> None:

@@ -4,6 +4,7 @@ import time
 
 from ._adapters.base import Connection
 from ._log import log
+from ._pooler import PAUSE_SECONDS
 from ._slot import Slot
 from ._sql import call
 
@@ -13,10 +14,10 @@ HEARTBEAT_SECONDS = 5
 
 class HeartbeatSlot(Slot):
     async def work(self, connection: Connection) -> None:
-        supervisor = self.supervisor
+        supervisor, pooler = self.supervisor, self.supervisor.pooler
         supervisor.leave_servers_except(connection.session.server)
-        # Through a pooler, the process ids differ and LISTEN may not work.
-        is_listening = connection.session.backend == connection.driver.backend_pid()
+        # LISTEN may not work through a proxy.
+        is_listening = not connection.has_proxy
         if is_listening:
             await self.limited(connection.driver.listen())
         supervisor.idle.poll_seconds = 1 if is_listening else 0.2
@@ -30,7 +31,12 @@ class HeartbeatSlot(Slot):
             if time.monotonic() >= sent_at + HEARTBEAT_SECONDS:
                 await self._send(connection)
                 sent_at = time.monotonic()
-            if await connection.driver.wait_for_notification(0.2):
+            is_probing = pooler.is_heartbeats_turn and not pooler.is_known
+            if is_probing:
+                has_own_session = await self.has_own_session(connection)
+                pooler.note_sample(True, has_own_session)
+            seconds = 2 * PAUSE_SECONDS if is_probing else 0.2
+            if await connection.driver.wait_for_notification(seconds):
                 supervisor.idle.wake()
 
     async def _send(self, connection: Connection) -> list[str]:
@@ -41,5 +47,5 @@ class HeartbeatSlot(Slot):
         (row,) = await self.query_alone(connection, sql)
         # A connection that changes its session has a pooler in transaction mode.
         if row["backend"] != connection.session.backend:
-            self.supervisor.shares_sessions = True
+            self.supervisor.pooler.shares_sessions = True
         return list(row["lines"])

@@ -36,6 +36,11 @@ def sqlalchemy_is_flushing(session: object) -> bool:
     return bool(getattr(session, "_flushing", False))
 
 
+def sqlalchemy_call_before_commit(session: Any) -> None:
+    """Calls those hooks without the session's `commit`, which also calls `after_commit`."""
+    session.dispatch.before_commit(session)
+
+
 def sqlalchemy_connection(engine: Any, pooled: object) -> Any:
     """Returns a connection of the engine that comes from another pool than its own."""
     import sqlalchemy  # type: ignore[import-not-found, unused-ignore]

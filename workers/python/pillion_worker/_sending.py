@@ -6,7 +6,7 @@ from typing import Any, Protocol, overload
 from . import _outbox
 from ._adapters import sender_for
 from ._adapters.base import NoTransaction, Sender
-from ._attempt import Phase, current_attempt
+from ._attempt import current_attempt
 from ._coroutines import run_blocking
 from ._encoding import to_json, to_text
 from ._outbox import Query, Values, When
@@ -166,7 +166,7 @@ async def _run(sender: Sender, query: Query) -> bool | None:
     connection = await sender.connection()
     attempt = current_attempt.get()
     if attempt is None or connection is not attempt.lent:
-        if attempt and attempt.phase is Phase.HANDLING:
+        if attempt and attempt.is_handling:
             with untraced():
                 await sender.run(Query(attempt.sending_check_sql, []))
         if not sender.reports_transaction(connection):

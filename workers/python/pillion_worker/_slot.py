@@ -94,10 +94,17 @@ class Slot(ABC):
     async def query_alone(self, connection: Connection, sql: str) -> list[Row]:
         return await self.limited(connection.driver.query_alone(sql))
 
+    async def has_own_session(self, connection: Connection) -> bool:
+        """Whether the connection still has the session on which it was opened."""
+        (row,) = await self.query_alone(connection, "SELECT pg_backend_pid() AS id")
+        return bool(row["id"] == connection.session.backend)
+
+    async def sleep(self, seconds: float) -> None:
+        await resolved((asyncio.sleep if self.supervisor.loop else time.sleep)(seconds))
+
     async def _keep_connected(self) -> None:
         """After a stop, it connects only to report an outcome."""
         supervisor = self.supervisor
-        sleep = asyncio.sleep if supervisor.loop else time.sleep
         try:
             while not self.retired_at and (self.report or not supervisor.is_stopping):
                 try:
@@ -105,7 +112,7 @@ class Slot(ABC):
                 except Exception as error:  # noqa: BLE001 (Each library has its own.)
                     if not self.retired_at:
                         self._explain(error)
-                        await resolved(sleep(1))
+                        await self.sleep(1)
         except BaseException as error:  # noqa: BLE001 (The future `done` reports it.)
             if not self.retired_at:
                 supervisor.fail(error)
@@ -115,7 +122,7 @@ class Slot(ABC):
     async def _connect_and_work(self) -> None:
         options, routes = self.options, self.options.routes
         connection = self._connection = self.supervisor.create_connection()
-        connection.is_shared = lambda: self.supervisor.shares_sessions
+        connection.pooler = self.supervisor.pooler
         try:
             isolation = await self.limited(connection.connect())
             limits = [options.time_limit, options.concurrency, isolation]

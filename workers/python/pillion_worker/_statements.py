@@ -25,19 +25,24 @@ _MAY_END = re.compile(
 
 _COMMENTS = r"(?:\s|--.*\n|/\*(?:[^*]|\*(?!/))*\*/)*"
 _PLAIN_SET = re.compile(
-    rf"^({_COMMENTS})set\s+(?:session\s+)?"
-    r"(?!(?:local|transaction|constraints|session|authorization|characteristics)\b)"
-    r'(?=[\w"])',
+    rf"^({_COMMENTS})set\s+"
+    r"(?!(?:session\s+)?(?:local|transaction|constraints|characteristics)\b)"
+    r'(?:session\s+(?!\s|authorization\b))?(?=[\w"])',
     re.IGNORECASE,
 )
-_SET_CONFIG_CALL = r"(?:pg_catalog\.)?set_config\s*\([^()]*\)(?:\s+as\s+\w+)?"
+_PLAIN_RESET = re.compile(r"^\s*reset\s+(?!all\b)([\w.]+)[\s;]*$", re.IGNORECASE)
+_SET_CONFIG_CALL = (
+    r"(?:pg_catalog\.)?set_config\s*\((?:[^()]|\(\w+\))*\)(?:\s+as\s+\w+)?"
+)
+_LAST_PARAMETER = re.compile(r",\s*((?:\$\d+|%(?:\(\w+\))?s)(?:::\w+)?)\s*\)")
 _PLAIN_SET_CONFIG = re.compile(
     rf"{_COMMENTS}select\s+{_SET_CONFIG_CALL}(?:\s*,\s*{_SET_CONFIG_CALL})*[\s;]*",
     re.IGNORECASE,
 )
 _MAY_CHANGE_SESSION = re.compile(
     rf"(?:^|;){_COMMENTS}(?:reset\b|set\b(?!\s+(?:local|transaction|constraints)\b))"
-    r"|\bset_config\b(?!\s*\((?:[^()]|\([^()]*\))*,\s*true\s*\))",
+    r"|\bset_config\b(?!\s*\((?:[^()]|\([^()]*\))*(?:,|\sor\b)\s*true\s*\))"
+    rf"|^{_COMMENTS}do\b[\s\S]*\b(?:re)?set\b(?!\s+local\b)",
     re.IGNORECASE,
 )
 # Most statements have none of these words, or only the SET of an UPDATE.
@@ -62,6 +67,8 @@ def classify(sql: str) -> Statement:
     if _MAY_END.search(sql):
         return Statement("refused")
     sql = _PLAIN_SET.sub(r"\1SET LOCAL ", sql)
+    sql = _PLAIN_RESET.sub(r"SET LOCAL \1 TO DEFAULT", sql)
     if _PLAIN_SET_CONFIG.fullmatch(sql):
+        sql = _LAST_PARAMETER.sub(r", \1 OR true)", sql)
         sql = re.sub(r",\s*false\s*\)", ", true)", sql, flags=re.IGNORECASE)
     return Statement("session" if _MAY_CHANGE_SESSION.search(sql) else "plain", sql)

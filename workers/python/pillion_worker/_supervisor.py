@@ -13,6 +13,7 @@ from ._heartbeat import HeartbeatSlot
 from ._idle import IdleSlots
 from ._log import log
 from ._options import Options
+from ._pooler import Pooler
 from ._process import MainThread
 from ._slot import STATEMENT_SECONDS, Slot
 from ._watchdog import Watchdog
@@ -37,8 +38,7 @@ class Supervisor:
         self.ready: Future[None] = Future()
         self.done: Future[None] = Future()
         self.error: BaseException | None = None
-        self.shares_sessions = False
-        """Whether a pooler is known to share the sessions between its clients."""
+        self.pooler = Pooler()
         self._stop_at = math.inf
         self._slots: list[Slot] = []  # The first one sends the heartbeats.
         self._abandoned: list[Slot] = []
@@ -95,7 +95,7 @@ class Supervisor:
         """Two connections have one session only through a pooler in transaction mode."""
         other = self._slots[0].session
         if other and (other.server, other.backend) == (session.server, session.backend):
-            self.shares_sessions = True
+            self.pooler.shares_sessions = True
 
     def _check(self, slot: Slot) -> Slot:
         """Returns the slot, or its successor if it has exceeded a limit."""

@@ -15,7 +15,7 @@ def test_inner_transactions_become_savepoints():
         "RELEASE pillion_1",
     ]
     guard.finish()
-    assert guard.is_connection_reusable
+    assert guard.is_intact
 
 
 def test_a_refused_statement_fails_the_attempt_even_if_it_is_caught():
@@ -44,9 +44,9 @@ def test_a_rollback_that_undoes_another_tasks_statement_fails_the_attempt():
         guard.finish()
 
 
-def test_a_connection_is_replaced_only_if_a_setting_may_last():
+def test_it_notes_only_a_setting_that_may_last():
     guard = Guard(lambda: True)
     guard.translate("SET app.tenant = 'a'")
-    assert guard.is_connection_reusable
-    guard.translate("RESET app.region")
-    assert not guard.is_connection_reusable
+    assert not guard.may_have_changed_session
+    guard.translate("RESET ALL")
+    assert guard.may_have_changed_session

@@ -74,7 +74,7 @@ def test_the_methods_of_a_psycopg_connection_can_be_replaced():
 def test_an_async_session_calls_the_replaced_methods_of_its_session():
     async def check():
         session, calls = AsyncSession(), []
-        names = ["commit", "rollback", "close"]
+        names = ["commit", "rollback", "close", "reset"]
         methods = {name: lambda name=name: calls.append(name) for name in names}
         with _internals.replaced_methods(session.sync_session, **methods):
             for name in names:
@@ -82,6 +82,21 @@ def test_an_async_session_calls_the_replaced_methods_of_its_session():
         assert calls == names
 
     asyncio.run(check())
+
+
+def test_a_session_calls_its_replaced_get_bind(engine):
+    with engine.connect() as chosen, orm.Session() as session:
+        replaced = _internals.replaced_methods(session, get_bind=lambda **_: chosen)
+        with replaced:
+            assert session.execute(sqlalchemy.text("SELECT 1")).scalar() == 1
+
+
+def test_the_hook_before_commit_can_be_called_alone():
+    session, calls = orm.Session(), []
+    for hook in ["before_commit", "after_commit"]:
+        sqlalchemy.event.listen(session, hook, lambda _, hook=hook: calls.append(hook))
+    _internals.sqlalchemy_call_before_commit(session)
+    assert calls == ["before_commit"]
 
 
 def test_a_session_shows_that_it_is_flushing(engine):

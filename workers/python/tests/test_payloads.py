@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Literal, TypedDict
 from uuid import UUID
 
 import pydantic
@@ -83,6 +83,45 @@ def test_numbers_keep_their_digits():
     assert decode(changed(id=str(ORDER.id)), Order).id == ORDER.id
 
 
+def test_a_models_decimal_keeps_its_digits():
+    class Charge(pydantic.BaseModel):
+        total: Decimal
+        rate: float
+
+    total = "1234567890.123456789012"
+    payload = f'{{"total": {total}, "rate": 0.1}}'
+    expected = Charge(total=Decimal(total), rate=0.1)
+    assert decode(payload, Charge) == expected
+    assert decode(f"[{payload}]", list[Charge]) == [expected]
+
+
+def test_a_union_takes_the_dataclass_that_knows_the_most_fields():
+    @dataclass
+    class Cancelled:
+        id: int
+
+    @dataclass
+    class Refunded(Cancelled):
+        refund: Decimal
+
+    for sent in [Cancelled(1), Refunded(1, Decimal(5))]:
+        assert decode(to_json(sent), Cancelled | Refunded) == sent
+
+
+def test_generic_dataclasses_and_enums_arrive_as_they_were_sent():
+    class Floor(enum.IntEnum):
+        GROUND = 0
+
+    @dataclass
+    class Page[T]:
+        items: list[T]
+        by_floor: dict[Floor, T]
+        size: Literal[Size.SMALL]
+
+    page = Page([UUID(int=7)], {Floor.GROUND: UUID(int=8)}, Size.SMALL)
+    assert decode(to_json(page), Page[UUID]) == page
+
+
 @pytest.mark.parametrize(
     ("fields", "name"),
     [
@@ -127,9 +166,17 @@ def test_a_handlers_annotation_declares_its_payload():
     def quoted(db: "Fraction", event: "Event[Order]"): ...
     def aliased(db, event: Placed): ...
     def of_batch(db, events: list[Event[Order]]): ...
+    def annotated(db, event: Annotated[Event[Order], "note"]): ...
     def with_state(state: list[Line], db, event: Event[Order]): ...
 
-    for handler in [plain, quoted, aliased, of_batch, partial(with_state, [])]:
+    for handler in [
+        plain,
+        quoted,
+        aliased,
+        of_batch,
+        annotated,
+        partial(with_state, []),
+    ]:
         assert declared_payload_type(handler) is Order
 
 

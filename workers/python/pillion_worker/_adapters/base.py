@@ -17,6 +17,7 @@ from .._outbox import Query
 if TYPE_CHECKING:
     from .._attempt import Attempt
     from .._guard import Guard
+    from .._pooler import Pooler
 
 CHANNEL = "received_events"
 READ_COMMITTED = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
@@ -118,7 +119,7 @@ class Driver(ABC):
         await self.execute(sql)
 
     def guarded(self, guard: Guard) -> AbstractContextManager[None]:
-        """Refuses the driver's own commit and rollback, if they can be replaced."""
+        """Guards the uses that bypass an ORM, as far as the driver allows that."""
         return nullcontext()
 
     async def listen(self) -> None:
@@ -149,12 +150,22 @@ class Connection(ABC):
 
     driver: Driver
     session: Session
-    is_shared: Callable[[], bool]
-    """Whether a pooler gives its session to other clients between transactions."""
+    pooler: Pooler
+    has_hooks = True
+    """Whether the service's own code may have made settings on it."""
     host: str | None = None
     is_spent = False
     """Whether it must be replaced before the next take."""
     _socket: socket.socket | None = None
+
+    @property
+    def has_proxy(self) -> bool:
+        return self.session.backend != self.driver.backend_pid()
+
+    @property
+    def resets_session(self) -> bool:
+        """A reset also removes the settings that the guard cannot see."""
+        return not self.has_hooks or self.pooler.shares_sessions
 
     @abstractmethod
     async def connect(self) -> str | None:

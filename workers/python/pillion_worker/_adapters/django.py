@@ -71,9 +71,7 @@ class DjangoConnection(Connection):
                     "the handler ignored an SQL error, or has marked its transaction "
                     "for a rollback"
                 )
-            with explaining_finish(guard):
-                await self.driver.finish(attempt.finish())
-            self._block.close()
+            await attempt.in_handlers_context(self._commit(attempt))
         finally:
             self._attempt = None
             self.is_spent |= self._django.connection is not self.driver.raw
@@ -100,6 +98,11 @@ class DjangoConnection(Connection):
         connections.close_all()
         # Django never reopens a connection that was closed inside `atomic`.
         del connections[self.alias]
+
+    async def _commit(self, attempt: Attempt) -> None:
+        with explaining_finish(attempt.guard):
+            await self.driver.finish(attempt.finish())
+        self._block.close()
 
     def _abort_block(self) -> None:
         if self._django.in_atomic_block:

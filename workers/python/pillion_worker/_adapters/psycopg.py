@@ -3,8 +3,9 @@
 
 import os
 import re
-from collections.abc import Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 import psycopg
@@ -16,7 +17,8 @@ from .._guard import Guard
 from .._internals import replaced_methods
 from .._trace_context import untraced
 from .base import Connection, Driver, error_context, explaining_finish
-from .psycopg_lending import lend
+from .cursors import guarded_cursors
+from .psycopg_lending import lend, translate
 
 
 def connection_options(url: str | None) -> dict[str, Any]:
@@ -76,9 +78,14 @@ class Psycopg(Driver):
         """psycopg follows the server's status, so its own commit then sends nothing."""
         await self.execute(f"{sql}; COMMIT")
 
-    def guarded(self, guard: Guard) -> AbstractContextManager[None]:
-        refuse = guard.refuse_end
-        return replaced_methods(self.raw, commit=refuse, rollback=refuse)
+    @contextmanager
+    def guarded(self, guard: Guard) -> Iterator[None]:
+        raw, refuse = self.raw, guard.refuse_end
+        with (
+            replaced_methods(raw, commit=refuse, rollback=refuse),
+            guarded_cursors(raw, raw.cursor_factory, partial(translate, guard)),
+        ):
+            yield
 
     async def wait_for_notification(self, seconds: float) -> bool:
         notifications = self.raw.notifies(timeout=seconds, stop_after=1)
@@ -88,6 +95,8 @@ class Psycopg(Driver):
 
 
 class PsycopgConnection(Connection):
+    has_hooks = False
+
     def __init__(self, options: dict[str, Any], is_async: bool) -> None:
         self._options = options
         self._is_async = is_async

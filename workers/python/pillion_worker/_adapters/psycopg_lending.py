@@ -7,13 +7,14 @@ Each attempt gets its own, so that a statement of an earlier handler can be refu
 import functools
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from string.templatelib import Template
+from string.templatelib import Interpolation, Template
 from typing import Any, NoReturn
 
 import psycopg
 
 from .._guard import Guard
 from .._statements import classify
+from .cursors import guarded_cursor
 
 
 def lend(connection: Any, guard: Guard) -> Any:
@@ -59,7 +60,8 @@ class _Lent:
         if name:
             cursor = self.server_cursor_factory(self, name, **options)
         else:
-            cursor = _guarded(self.cursor_factory)(self, **options)
+            translation = functools.partial(translate, self.guard)
+            cursor = guarded_cursor(self.cursor_factory, translation, self, **options)
         if binary:
             cursor.format = psycopg.pq.Format.BINARY
         return cursor
@@ -98,42 +100,26 @@ class _LentAsync(_Lent):
     __aenter__ = __aexit__ = _Lent.commit
 
 
-@functools.cache
-def _guarded(cursor: type) -> Any:
-    def translating(method: Any) -> Any:
-        def run(self: Any, *arguments: Any, **options: Any) -> Any:
-            query = arguments[0] if arguments else options.pop("query")
-            query = translate(query, self, self.connection.guard)
-            return method(self, query, *arguments[1:], **options)
-
-        return run
-
-    names = ("execute", "executemany", "stream")
-    methods = {name: translating(getattr(cursor, name)) for name in names}
-    return type(cursor.__name__, (cursor,), methods)
-
-
-def translate(query: Any, cursor: Any, guard: Guard) -> Any:
+def translate(guard: Guard, cursor: Any, query: Any) -> Any:
     """Passes a query of any of psycopg's kinds through the guard."""
     text = _text(query, cursor)
-    if isinstance(query, Template) and classify(text).text != text:
-        # A rewritten statement needs the template's values.
+    if not isinstance(query, str | bytes) and classify(text).text != text:
+        # A rewritten statement needs its values.
         text = psycopg.sql.as_string(query, cursor)
     translated = guard.translate(text)
     return query if translated == text else translated
 
 
 def _text(query: Any, cursor: Any) -> str:
+    """Leaves out the values, which psycopg quotes."""
     if isinstance(query, str):
         return query
     if isinstance(query, bytes):
         return query.decode(errors="replace")
-    if not isinstance(query, Template):
-        return str(query.as_string(cursor))
-    parts = []
-    for part in query:
-        if isinstance(part, str):
-            parts.append(part)
-        else:
-            parts.append(_text(part.value, cursor) if part.format_spec == "q" else "x")
-    return "".join(parts)
+    if isinstance(query, psycopg.sql.Literal):
+        return "x"
+    if isinstance(query, Interpolation):
+        return _text(query.value, cursor) if query.format_spec == "q" else "x"
+    if isinstance(query, Template | psycopg.sql.Composed):
+        return "".join(_text(part, cursor) for part in query)
+    return str(query.as_string(cursor))

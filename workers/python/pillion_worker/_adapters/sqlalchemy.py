@@ -2,7 +2,7 @@
 """SQLAlchemy. The handler's session owns the transaction, and so runs its hooks."""
 
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any
 
 import sqlalchemy
@@ -35,6 +35,8 @@ class SqlAlchemyConnection(Connection):
     It is closed with the attempt, and then refuses the statements of that handler.
     """
 
+    _steps: Steps
+
     def __init__(self, sessions: Callable[..., Any], engine: Any) -> None:
         self.host = engine.url.host
         self._sessions = sessions
@@ -46,7 +48,6 @@ class SqlAlchemyConnection(Connection):
         self._session: Any = None
         self._attempt: Attempt | None = None
         self._is_handler_running = False
-        self._others: set[Any] = set()
         if self._is_async:
             from sqlalchemy.ext.asyncio import AsyncSession
 
@@ -68,14 +69,15 @@ class SqlAlchemyConnection(Connection):
         self._session = session.sync_session if self._is_async else session
         self._attempt = attempt
         attempt.lent = self._connection
-        steps = await self._run(self._join)
-        self._is_handler_running = True
-        try:
-            with steps.lent(), self.driver.guarded(attempt.guard):
-                await attempt.call(session)
-        finally:
-            self._is_handler_running = False
-        await self._run(lambda: self._commit(attempt, steps))
+        steps = self._steps = await self._run(self._bind)
+        with self._routing():
+            self._is_handler_running = True
+            try:
+                with steps.lent(), self.driver.guarded(attempt.guard):
+                    await attempt.call(session)
+            finally:
+                self._is_handler_running = False
+            await attempt.in_handlers_context(self._run(lambda: self._commit(attempt)))
 
     async def rollback(self) -> None:
         await self._run(self._rollback)
@@ -149,24 +151,44 @@ class SqlAlchemyConnection(Connection):
         self._connection.commit()
         self._connection.close()
 
-    def _join(self) -> Steps:
+    def _bind(self) -> Steps:
+        """The session joins the transaction on its first use, as in other code.
+
+        Until then, a handler can choose its options, and prepare for `after_begin`.
+        """
         connection = self._connection
         listen = sqlalchemy.event.listen
         listen(connection, "before_cursor_execute", self._translate, retval=True)
         listen(connection, "commit", self._before_commit)
         listen(connection, "rollback", self._before_rollback)
-        # From now on, the session also uses this connection if it chooses the engine.
         self._session.bind = connection
-        self._session.connection(bind_arguments={"bind": connection})
         return Steps(self._session)
 
-    def _commit(self, attempt: Attempt, steps: Steps) -> None:
+    def _routing(self) -> AbstractContextManager[None]:
+        """Gives the session the event's connection whenever it chooses the engine."""
+        choose, connection = self._session.get_bind, self._connection
+
+        def get_bind(*arguments: Any, **options: Any) -> Any:
+            bind = choose(*arguments, **options)
+            return connection if bind is self._engine else bind
+
+        return _internals.replaced_methods(self._session, get_bind=get_bind)
+
+    def _commit(self, attempt: Attempt) -> None:
         attempt.guard.check()
         with explaining_finish(attempt.guard):
-            steps.end()
-        self._others = steps.connections - {self._connection}
+            self._steps.end()
+        sqlalchemy.event.listen(self._session, "before_commit", self._commit_if_unused)
         self._session.commit()
+        self._steps.detach_deleted()
         self._release()
+
+    def _commit_if_unused(self, session: Any) -> None:
+        """A session commits only what it has used. This hook follows the service's."""
+        if not session.in_nested_transaction():
+            session.flush()
+            if self._connection not in self._steps.connections:
+                self._connection.commit()
 
     def _rollback(self) -> None:
         self._attempt = None
@@ -214,7 +236,9 @@ class SqlAlchemyConnection(Connection):
         if self._is_handler_running:
             attempt.guard.refuse_end()
         # If a commit of another database failed afterwards, its writes would be lost.
-        for other in self._others:
+        for other in self._steps.connections - {self._connection}:
+            if other.engine is self._engine:
+                raise RuntimeError("a handler's session must not be given its engine")
             other.connection.commit()
         with untraced(), explaining_finish(attempt.guard):
             self._wait(self.driver.finish(attempt.finish()))
