@@ -50,6 +50,7 @@ COMMITTING = {
         "context variable": "alice",
         "schema map": "",
         "after schema map": "in:blue",
+        "bind": "postgresql",
         "replica": "kept",
         "driver cursor": "",
         "after driver cursor": "tenant:",

@@ -145,6 +145,8 @@ async def with_sqlalchemy(session, event):
             session.add(Effect(key=event["key"], name="blue"))
             await session.flush()
             await run(observe(event, "(SELECT 'in:' || name FROM blue.effects)"))
+        case "bind":
+            await session.bind.exec_driver_sql(insert(event, session.bind.dialect.name))
         case "replica":
             await session.execute(sqlalchemy.select(1), bind_arguments={"bind": replica_engine.sync_engine})
             await session.commit()

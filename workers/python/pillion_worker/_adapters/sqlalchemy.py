@@ -67,6 +67,9 @@ class SqlAlchemyConnection(Connection):
             join_transaction_mode="control_fully", close_resets_only=False
         )
         self._session = session.sync_session if self._is_async else session
+        if self._is_async:
+            asynchronous = sqlalchemy.ext.asyncio.AsyncConnection
+            session.bind = asynchronous(session.bind, self._connection)
         self._attempt = attempt
         attempt.lent = self._connection
         steps = self._steps = await self._run(self._bind)
