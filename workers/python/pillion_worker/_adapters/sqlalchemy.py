@@ -49,8 +49,9 @@ class SqlAlchemyConnection(Connection):
         self._attempt: Attempt | None = None
         self._is_handler_running = False
         if self._is_async:
-            from sqlalchemy.ext.asyncio import AsyncSession
+            from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
+            self._to_async = AsyncConnection
             self._bridge = AsyncSession()
 
     async def connect(self) -> str:
@@ -68,8 +69,7 @@ class SqlAlchemyConnection(Connection):
         )
         self._session = session.sync_session if self._is_async else session
         if self._is_async:
-            asynchronous = sqlalchemy.ext.asyncio.AsyncConnection
-            session.bind = asynchronous(session.bind, self._connection)
+            session.bind = self._to_async(session.bind, self._connection)
         self._attempt = attempt
         attempt.lent = self._connection
         steps = self._steps = await self._run(self._bind)
