@@ -33,8 +33,10 @@ BEGIN
     finish_sql := 'SET CONSTRAINTS ALL IMMEDIATE; CLOSE pillion_attempt';
 
     -- The reset spares what the pooler itself has set, as with its `connect_query`, unless a handler has changed that.
-    SELECT format('(SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(%L) WHERE key = ANY (%L) OR current_setting(key) = value)',
-        jsonb_object_agg(name, current_setting(name)), client_names)
+    -- The statement is planned for each event, so it has no subquery.
+    SELECT coalesce(string_agg(format('CASE WHEN %s THEN %L::jsonb ELSE ''{}'' END',
+        CASE WHEN name = ANY (client_names) THEN 'true' ELSE format('current_setting(%L) = %L', name, current_setting(name)) END,
+        jsonb_build_object(name, current_setting(name))), ' || '), 'NULL')
     INTO spared_sql FROM pg_settings WHERE source = 'session' AND name !~ '^transaction_|\.';
     finish_with_reset_sql := format('SET CONSTRAINTS ALL IMMEDIATE; %s; SELECT %s(%s, %L, true)',
         {table_reset_role_sql}(), '{table_finish}', spared_sql, {bookmarks_setting});
